@@ -157,19 +157,19 @@ def optional_old_binary(request: pytest.FixtureRequest, is_long: bool) -> Path |
 
 @pytest.fixture(scope="session")
 def release_2_binary() -> Path:
-    """The chronik-server of release 2, for upgrades from a build that lacks later formats and features."""
+    """The chronik-server of 0.2.0, for upgrades from a build that lacks later formats and features."""
     return prerequisites.installed(prerequisites.CACHE / "release-2/chronik-server", "release-2")
 
 
 @pytest.fixture(scope="session")
 def release_3_binary() -> Path:
-    """The chronik-server of release 3, whose upgrade leaves a cluster at data format 8 until it is finalized."""
+    """The chronik-server of 0.3.0, whose upgrade leaves a cluster at data format 8 until it is finalized."""
     return prerequisites.installed(prerequisites.CACHE / "release-3/chronik-server", "release-3")
 
 
 @pytest.fixture(scope="session")
 def release_4_binary() -> Path:
-    """The chronik-server of release 4, whose newest data format is 11."""
+    """The chronik-server of 0.4.0, whose newest data format is 11."""
     return prerequisites.installed(prerequisites.CACHE / "release-4/chronik-server", "release-4")
 
 

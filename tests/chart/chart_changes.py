@@ -35,7 +35,7 @@ def logs_of(kubelet: Kubelet, job: str) -> str:
 
 
 def upgrade(kubelet: Kubelet) -> None:
-    """Release 3's chart and image are upgraded and rolled back under load."""
+    """0.3.0's chart and image are upgraded and rolled back under load."""
     api, release = kubelet.api, Release(kubelet)
     archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASE_3, "charts"])
     subprocess.run(["tar", "-xC", api.directory], input=archive, check=True)

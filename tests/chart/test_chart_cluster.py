@@ -1,7 +1,7 @@
 """Installs the chart on a real Kubernetes control plane, and runs its pods as processes.
 
 The scenarios run under load: scaling, a rolling update, TLS, external access, racks, a lost volume, declared resources,
-changes of security, and an upgrade from release 3 with a rollback.
+changes of security, and an upgrade from 0.3.0 with a rollback.
 """
 
 from __future__ import annotations

@@ -79,6 +79,6 @@ def test_guids_and_texts_of_release_4_stay_valid(
     expect("the GUID of the new text", reprinted[2], "3cef166b-fff8-aaba-5922-00dfc5647286")
 
     replace(last, release_4_binary)
-    eventually("the GUID is release 4's", lambda: register(first, "owned", OWNED) == (1, 1, RELEASE_4_GUID))
+    eventually("the GUID is 0.4.0's", lambda: register(first, "owned", OWNED) == (1, 1, RELEASE_4_GUID))
     check(RELEASE_4_GUID, nested[2], mixed[2], reprinted[2])
-    expect("the new text at release 4", register(last, ":.new:nested", NESTED), reprinted)
+    expect("the new text at 0.4.0", register(last, ":.new:nested", NESTED), reprinted)

@@ -4,7 +4,7 @@
     .cache/venv/tests/bin/python tests/stored/generate_bucket.py CHRONIK-SERVER tests/stored/bucket-COMMIT
 
 `bucket.tar.xz` holds `bucket`, and `contents.json` is what the cluster served. Only static settings keep its records
-and offsets from expiring, and the records of `plain` are years old. From release 5 on, the bucket also has the tables
+and offsets from expiring, and the records of `plain` are years old. From 0.5.0 on, the bucket also has the tables
 of `stored_tables.py`.
 """
 

@@ -28,7 +28,7 @@ AUTO = {"CHRONIK_UPGRADE_AUTO_FINALIZE": "true"}
 
 @pytest.fixture
 def upgraded(binary: Path) -> Iterator[Cluster]:
-    """Three unstarted nodes with the data of release 3."""
+    """Three unstarted nodes with the data of 0.3.0."""
     with Cluster(binary, settings={"CHRONIK_CONSOLE": "read"}) as cluster:
         unpack(HERE / "format-8/cluster.tar.xz", cluster.directory)
         probes.enable(cluster.nodes)

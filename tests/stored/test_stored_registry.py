@@ -30,7 +30,7 @@ def test_stored_schemas_settings_and_ids_are_kept(binary: Path, tmp_path: Path, 
     try:
         start_with_registry(node)
         with RegistryPort(node) as port, wire.Connection(node.bootstrap) as connection:
-            # Release 4's GUIDs of schemas with metadata still resolve, but responses have Confluent's.
+            # 0.4.0's GUIDs of schemas with metadata still resolve, but responses have Confluent's.
             for version in stored[ALL_VERSIONS]:
                 expect(
                     "the schema of a GUID",

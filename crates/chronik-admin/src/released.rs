@@ -1,5 +1,5 @@
-//! Sends Chronik's own requests. A broker that does not announce them gets the forms of Kafka's requests that releases 3
-//! and 4 understand (ADR 89).
+//! Sends Chronik's own requests. A broker that does not announce them gets the forms of Kafka's requests that 0.3.0
+//! and 0.4.0 understand (ADR 89).
 
 use chronik_client::{Ask, Client, ClientError, Deadline};
 use chronik_protocol::messages as m;
@@ -176,7 +176,7 @@ impl Released for m::DescribeRemoteOperationRequest {
         let (mut error_code, error_message, results) =
             route.describe(resource.to_wire(), Some(names.map(str::to_owned).into()))?;
         let values = names.map(|name| value(results.first()?, name));
-        // Release 3 cannot reclaim.
+        // 0.3.0 cannot reclaim.
         if let (Resource::Node(_), [None, Some(_)]) = (resource, values) {
             error_code = ErrorCode::UnsupportedVersion.code();
         }

@@ -15,9 +15,9 @@ use crate::layout::Layout;
 use crate::released::{Route, Target};
 
 const FORMAT_FEATURE: &str = "chronik.format.version";
-/// The version of releases 1 to 3, which register no build.
+/// The version that all releases up to 0.3.0 print. They register no build.
 const EARLY_VERSION: &str = "0.1.0";
-/// The feature by which release 3 is recognized, and its data format.
+/// The feature by which 0.3.0 is recognized, and its data format.
 const RELEASE_3: (&str, i16) = ("chronik.link.version", 8);
 const FINALIZE: &str = "cannot finalize the upgrade";
 
@@ -28,7 +28,7 @@ pub struct NodeBuild {
     pub version: String,
     /// The Git commit, if it is known.
     pub commit: Option<String>,
-    /// The newest data format that the node supports. Releases 1 to 3 do not report it.
+    /// The newest data format that the node supports. 0.1.0 to 0.3.0 do not report it.
     pub data_format_max: Option<i16>,
     /// The node's `upgrade.auto.finalize`.
     pub auto_finalizes: bool,
@@ -63,13 +63,13 @@ pub struct Versions {
     pub data_format_max: i16,
     /// The builds, by node id.
     pub builds: BTreeMap<i32, NodeBuild>,
-    /// The node that has reported this, unless all run release 3.
+    /// The node that has reported this, unless all run 0.3.0.
     #[serde(skip)]
     pub(crate) reporter: Option<i32>,
 }
 
 impl Versions {
-    /// Fetches them from one of `nodes`. Returns `None` for Kafka, and for releases 1 and 2.
+    /// Fetches them from one of `nodes`. Returns `None` for Kafka, and for 0.1.0 and 0.2.0.
     pub(crate) fn fetch(
         client: &Client,
         nodes: impl Iterator<Item = i32>,

@@ -26,7 +26,7 @@ impl Visitor {
 
     /// Encodes the user identification with its length prefix. Returns `None` if the name is too long.
     pub(crate) fn encode(&self) -> Option<Vec<u8>> {
-        // Release 4 reads only the short form. The users that it cannot express exist only after finalization.
+        // 0.4.0 reads only the short form. The users that it cannot express exist only after finalization.
         let short = Some(self.principal.to_string()).filter(|it| {
             self.principal.account().is_none() && Principal::decode(it).as_ref() == Some(&self.principal)
         });

@@ -102,7 +102,7 @@ settings! {
     }
     "Kafka's cluster settings" {
         /// The id that a new cluster reports, as given to `kafka-storage format`. A node whose data directory or cluster
-        /// has another id refuses to start. A directory that release 2 or earlier created keeps its own id.
+        /// has another id refuses to start. A directory that 0.2.0 or earlier created keeps its own id.
         "cluster.id" cluster_id: Option<String> = "", shown "a random id";
         /// `broker`, `controller`, or both, separated by a comma. A node that is only a controller holds no partitions
         /// and serves no clients. A node that is only a broker never votes, and waits for the controllers.

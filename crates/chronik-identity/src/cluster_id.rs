@@ -3,7 +3,7 @@
 /// Whether two ids name the same cluster. An imported cluster may have another spelling than its settings:
 ///
 /// - Kafka 3.3 to 3.6 store the canonical base64 of an id's 16 bytes, without padding.
-/// - Release 4 has kept the backslashes that escape characters in `meta.properties`.
+/// - 0.4.0 has kept the backslashes that escape characters in `meta.properties`.
 pub fn is_same_cluster_id(one: &str, other: &str) -> bool {
     let unescaped = |id: &str| {
         ["=", ":", "#", "!"].into_iter().fold(id.to_owned(), |id, it| id.replace(&format!("\\{it}"), it))

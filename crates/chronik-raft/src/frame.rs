@@ -52,7 +52,7 @@ pub(crate) enum Body {
     Rejoin { incarnation: u64, last_index: u64 },
     /// The leader's reply: the commit index that the node must reach before it votes.
     RejoinReply { incarnation: u64, committed: u64 },
-    /// The newest metadata format that this broker supports. Only releases 2 and 3 send it and act on it.
+    /// The newest metadata format that this broker supports. Only 0.2.0 and 0.3.0 send it and act on it.
     KnownFormat { broker_epoch: i64, format_version: u32 },
     /// How long this broker waits for the others.
     Paths(Vec<PathDelay>),

@@ -5,7 +5,7 @@
 use chronik_disk::{Disk, DiskFile};
 use chronik_metadata::{Application, CommandBatch, Known, MetadataImage, RequestId};
 
-/// A program for release 1, which had no `chronik-metadata`. `cargo-semver-checks` cannot follow these re-exports.
+/// A program for 0.1.0, which had no `chronik-metadata`. `cargo-semver-checks` cannot follow these re-exports.
 mod release_1 {
     use std::sync::mpsc::channel;
 

@@ -24,7 +24,7 @@ pub(crate) struct Reference {
 /// A schema. All versions that hold it share one copy.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Content {
-    /// The GUID without the bytes that mark annotations. It identifies the schema, and release 4 issued it.
+    /// The GUID without the bytes that mark annotations. It identifies the schema, and 0.4.0 issued it.
     pub(crate) guid: Guid,
     pub(crate) format: Format,
     pub(crate) text: Box<str>,
@@ -64,7 +64,7 @@ impl Content {
         if marked == Presence::default() { self.guid } else { self.digest(marked) }
     }
 
-    /// The schema as release 4 stored it, if that differs: it did not indent the empty lines of Protobuf text.
+    /// The schema as 0.4.0 stored it, if that differs: it did not indent the empty lines of Protobuf text.
     pub(crate) fn in_release_4(&self) -> Option<Self> {
         if self.format != Format::Protobuf || !self.text.contains(" \n") {
             return None;

@@ -156,7 +156,7 @@ pub struct Environment<'a> {
     pub writer: &'a Writer,
     /// Called with the `stored_bytes` that a change would lead to, if it adds any. The error names the limit.
     pub check_size: &'a dyn Fn(u64) -> Result<(), String>,
-    /// Whether a node runs release 4. Responses then have the GUIDs that it resolves too.
+    /// Whether a node runs 0.4.0. Responses then have the GUIDs that it resolves too.
     pub has_release_4_node: bool,
     /// For `/v1/metadata/id`.
     pub cluster_id: &'a str,

@@ -97,7 +97,7 @@ struct Header {
     /// The size of the snapshot before compression. The snapshot has its own checksum.
     #[prost(uint64, tag = "3")]
     snapshot_bytes: u64,
-    /// That of the image. Release 3 neither writes nor reads it.
+    /// That of the image. 0.3.0 neither writes nor reads it.
     #[prost(message, optional, tag = "4")]
     lineage: Option<Lineage>,
 }

@@ -2,7 +2,7 @@
 
 use chronik_metadata::DeletedTopic;
 
-/// The only config of a `CreateTopics` request with which release 4 undeletes a topic. Its value is the topic's id.
+/// The only config of a `CreateTopics` request with which 0.4.0 undeletes a topic. Its value is the topic's id.
 pub const UNDELETE_CONFIG: &str = "chronik.undelete.topic.id";
 /// The maximum number of lines about partitions in a summary.
 pub const PARTITION_LINES_MAX: usize = 20;

@@ -14,7 +14,7 @@ const BUILT_IN: &str = "BuiltIn";
 const MEMBER: &str = "Member:";
 /// Precedes the length of a part of an account.
 const ACCOUNT_MARK: char = '+';
-/// Begins its text. Release 5 reads such a part as a group, which no ACL then names.
+/// Begins its text. 0.5.0 reads such a part as a group, which no ACL then names.
 const ACCOUNT_PREFIX: char = '\0';
 
 /// A principal type and name, as in `User:alice`, and the groups of the user's session. Comparison is case-sensitive and
@@ -141,7 +141,7 @@ impl Principal {
         })
     }
 
-    /// Reverses both encodings. It also reads the `User:alice` of release 4; see [`Self::vouched_by_node`].
+    /// Reverses both encodings. It also reads the `User:alice` of 0.4.0; see [`Self::vouched_by_node`].
     pub fn decode(text: &str) -> Option<Self> {
         if text == BUILT_IN {
             return Some(Self::built_in_admin());

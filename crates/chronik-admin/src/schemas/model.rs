@@ -175,7 +175,7 @@ pub struct RegistryStatus {
     pub schemas: u64,
     /// The number of records in the topic that were skipped.
     pub skipped_records: u64,
-    /// Why it accepts no changes, with the remedy. Release 4 reports neither this nor the following members.
+    /// Why it accepts no changes, with the remedy. 0.4.0 reports neither this nor the following members.
     #[serde(skip_serializing)]
     pub write_obstacle: Option<String>,
     /// Why the topic cannot be adopted, with the remedy.

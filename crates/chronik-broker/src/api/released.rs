@@ -1,4 +1,4 @@
-//! The forms of Kafka's requests in which the tools of releases 3 and 4 send Chronik's own operations (ADR 89). They
+//! The forms of Kafka's requests in which the tools of 0.3.0 and 0.4.0 send Chronik's own operations (ADR 89). They
 //! never change, and a new operation gets none.
 
 use std::marker::PhantomData;

@@ -1,7 +1,7 @@
 //! Authorization of requests that one node forwards to another.
 //!
 //! They run with the original client's permissions, not the node's. The client id field carries the client's address
-//! and [encoded principal](Principal::encode). Until the upgrade is finalized, it has the form of release 4, as in
+//! and [encoded principal](Principal::encode). Until the upgrade is finalized, it has the form of 0.4.0, as in
 //! `10.0.0.7 User:alice`. There `User:admin` stands for a super user, so any other client of that name has a prefix.
 
 use std::net::{IpAddr, Ipv4Addr};

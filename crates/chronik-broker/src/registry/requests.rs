@@ -11,7 +11,7 @@ use super::{Registry, RegistryCaller, Unavailable, WAIT_MS_MAX};
 /// The requests that may wait at once, and their combined size. Schemas that are found by id never wait.
 const WAITING_MAX: usize = 2_048;
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// The start of the version of release 4.
+/// The start of the version that 0.4.0 reports.
 const RELEASE_4: &str = "0.4.";
 /// The name in metrics of a request that has no route.
 const NO_ROUTE: &str = "invalid";

@@ -1,4 +1,4 @@
-//! The forms in which release 4's tools send Chronik's own operations.
+//! The forms in which 0.4.0's tools send Chronik's own operations.
 
 use chronik_protocol::messages as m;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;

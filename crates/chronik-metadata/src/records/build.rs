@@ -50,7 +50,7 @@ impl Build {
 }
 
 impl BrokerImage {
-    /// The build with which the node registered. Releases 1 to 3 report none.
+    /// The build with which the node registered. 0.1.0 to 0.3.0 report none.
     pub fn build(&self) -> Option<Build> {
         let endpoint = self.endpoints.iter().find(|it| it.listener == LISTENER)?;
         let mut fields = endpoint.host.split(' ');

@@ -242,7 +242,7 @@ impl<'a> Candidate<'a> {
         Ok(Some(format!("The schema is accepted only because {cause}: {flaw}")))
     }
 
-    /// The printed texts that a registry may have stored: the current one, and that of release 4.
+    /// The printed texts that a registry may have stored: the current one, and that of 0.4.0.
     pub(super) fn printed_contents(&self, annotations: &Annotations) -> Vec<Content> {
         let printed = self.content(annotations).ok();
         let earlier = printed.as_ref().and_then(Content::in_release_4);
@@ -400,7 +400,7 @@ impl<'a> Candidate<'a> {
                 .copied()
                 .find(|version| self.prints_as(version, form, text, wanted) && has_same_indexes(version))
         };
-        // Another registry, or release 4, may have stored a text that is not canonical.
+        // Another registry, or 0.4.0, may have stored a text that is not canonical.
         let found = with_text(&parsed.text).or_else(|| with_form(Form::Canonical, &parsed.text));
         found.or_else(|| is_lenient.then(|| with_form(Form::Normalized, &parsed.schema.normalized()))?)
     }

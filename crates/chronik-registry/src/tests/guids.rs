@@ -53,7 +53,7 @@ fn the_guid_of_release_4_resolves_until_the_schema_is_deleted_permanently() {
         assert_eq!(code(&registry.get(&format!("/schemas/guids/{guid}"))), 40403);
     }
     assert_eq!(registry.state.counts(), only_deleted_ids(1));
-    // Release 4 compares an import with the GUID in this record.
+    // 0.4.0 compares an import with the GUID in this record.
     let mut values = registry.log.iter().filter_map(|(_, record)| record.value.as_ref());
     assert!(values.any(|value| String::from_utf8_lossy(value).contains(WITH_OWNER_IN_RELEASE_4)));
 }

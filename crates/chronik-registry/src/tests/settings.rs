@@ -93,7 +93,7 @@ fn a_rule_gets_its_default_kind_and_mode_and_the_guid_that_confluent_gives_it() 
     let response = registry.post("a", &body(&short));
     let full = with(short, &json!({ "kind": "TRANSFORM", "mode": "WRITEREAD" }));
     assert_eq!(response["ruleSet"]["domainRules"][0], full);
-    // The MD5 of `"int"`, the byte 1, and `rTRANSFORMWRITEREADCELtrue`. Release 4 left out that byte.
+    // The MD5 of `"int"`, the byte 1, and `rTRANSFORMWRITEREADCELtrue`. 0.4.0 left out that byte.
     assert_eq!(response["guid"], "b7b2880d-294f-62a4-0ef8-ce3025c56e79");
     assert_eq!(registry.get("/schemas/guids/8b7774f3-be69-e6c4-5bce-12d7814fd0fc")["id"], 1);
     assert_eq!(registry.register("a", &body(&with(full, &json!({ "doc": "", "disabled": false })))), 1);

@@ -1,7 +1,7 @@
 //! Handles a byte order mark at the start of a secret.
 //!
-//! Release 2 read the mark as part of the secret. A node whose cluster secret has one therefore keeps the node key that
-//! includes it, which release 2 accepts, and every node accepts the keys with and without it.
+//! 0.2.0 read the mark as part of the secret. A node whose cluster secret has one therefore keeps the node key that
+//! includes it, which 0.2.0 accepts, and every node accepts the keys with and without it.
 
 use chronik_security::Secret;
 use chronik_types::text::{EncodingError, decode_unicode};
@@ -12,7 +12,7 @@ const MARK: char = '\u{feff}';
 pub(super) fn decode(bytes: Vec<u8>) -> Result<String, EncodingError> {
     match String::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => Ok(text),
-        // Release 2 accepted NUL characters.
+        // 0.2.0 accepted NUL characters.
         Ok(text) => Ok(decode_unicode(text.as_bytes()).unwrap_or(text)),
         Err(error) => decode_unicode(error.as_bytes()),
     }

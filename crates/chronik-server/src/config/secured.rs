@@ -67,7 +67,7 @@ impl Config {
         Ok(())
     }
 
-    /// Removes byte order marks from the password and the token, and warns that release 2 kept them.
+    /// Removes byte order marks from the password and the token, and warns that 0.2.0 kept them.
     fn strip_byte_order_marks(&mut self) {
         for (what, secret, affected) in [
             ("cluster secret", &self.settings.cluster_secret, "a derived admin password or metrics token"),
@@ -76,7 +76,7 @@ impl Config {
         ] {
             if secret.as_ref().is_some_and(is_marked) {
                 self.values.warn(format!(
-                    "The {what} starts with a byte order mark, which is ignored. Release 2 included it, so {affected} \
+                    "The {what} starts with a byte order mark, which is ignored. Chronik 0.2.0 included it, so {affected} \
                      has changed since that release; 'chronik-server client-properties' prints the current credentials"
                 ));
             }

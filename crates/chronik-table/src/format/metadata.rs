@@ -274,7 +274,7 @@ impl Metadata {
             }),
             current_snapshot_id: current.map(|it| it.snapshot_id),
             snapshots: Cow::Borrowed(listed),
-            // Across a hole, time travel would find a wrong snapshot. Release 5 has left holes.
+            // Across a hole, time travel would find a wrong snapshot. 0.5.0 has left holes.
             snapshot_log: listed[Snapshot::connected_from(listed)..].iter().map(logged).collect(),
             metadata_log: Cow::Borrowed(&self.log),
             derived: json!({

@@ -25,7 +25,7 @@ pub(super) const KAFKA_DATA_DIRS: [&str; 7] = [
     "/tmp/kraft-controller-logs",
     "/kafka/data",
 ];
-/// Those that take precedence over a volume at [`OWN_DATA_DIR`], as in release 3.
+/// Those that take precedence over a volume at [`OWN_DATA_DIR`], as in 0.3.0.
 const BEFORE_OWN_VOLUME: [&str; 2] = ["/bitnami/kafka/data", "/var/lib/kafka/data"];
 /// The parents of those directories that are also mounted for other purposes.
 const GENERAL_PARENTS: [&str; 4] = ["/tmp", "/var", "/var/lib", "/kafka"];
