@@ -53,6 +53,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--fault-interval", type=float, default=300, metavar="SECONDS", help="pause between faults (default: 300)")
     add("--seed", type=int, default=int(time.time()), help="choose the faults and aborts (default: the time)")
     add("--aged", action="store_true", help="start the transactional id just below the epoch limit")
+    add("--upgrade-from", type=Path, metavar="BINARY", help="start with this server, and upgrade as the first fault")
     add("--keep-going", action="store_true", help="continue after a failed check, and list all failures")
     add("--output", type=Path, metavar="DIRECTORY", help="write everything here (default: .cache/soak/TIME)")
     options = parser.parse_args()
@@ -63,6 +64,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"{options.output} is not an empty directory; choose another --output")
     if (given := os.environ.get("CHRONIK_BINARY")) and not Path(given).is_file():
         parser.error(f"CHRONIK_BINARY is {given}, which is not a file")
+    if options.upgrade_from and not options.upgrade_from.is_file():
+        parser.error(f"--upgrade-from is {options.upgrade_from}, which is not a file")
     return options
 
 
@@ -85,9 +88,10 @@ class Soak:
         self.scratch.mkdir(parents=True)
         # Restarts must not pick up a later build.
         self.copy = Path(shutil.copy(binary, options.output / "chronik-server"))
-        self.cluster = soak_cluster.new_cluster(self.copy, options.output, self.bucket)
+        self.cluster = soak_cluster.new_cluster(options.upgrade_from or self.copy, options.output, self.bucket)
         self.clients = Clients(self.scratch, self.fail)
         self.faults = Faults(self.cluster, options.seed, self.log, self.fail)
+        self.faults.upgrade = self.copy if options.upgrade_from else None
         self.resources = Resources(self.cluster.nodes, self.bucket, options.output / "samples.tsv")
         self.began = time.monotonic()
         self.next_sample_s, self.next_progress_s = 0.0, float(PROGRESS_S)
@@ -147,6 +151,8 @@ class Soak:
         """Stop the clients in order, and check that every record was read and the nodes shut down gracefully."""
         clients = self.clients
         self.wait("the last fault ends", lambda: self.faults.steps is None)
+        if self.faults.upgrade:
+            self.fail("the run has ended before the upgrade; lower --fault-interval")
         self.log("verifying the last records")
         clients.stop_writing()
         self.wait("the writers end", clients.has_stopped_writing)
@@ -218,6 +224,8 @@ class Soak:
 
     def close(self) -> int:
         """Kill all processes, write the report, and return the exit code. Data is kept only after a failure."""
+        if self.faults.steps:
+            self.faults.steps.close()
         self.clients.kill()
         for node in self.cluster.nodes:
             node.kill()
@@ -240,6 +248,7 @@ class Soak:
             f"Result: {result}",
             *(f"  {failure}" for failure in self.failures),
             f"Run: {self.elapsed_s() / 60:.1f} minutes of {self.binary}, seed {self.options.seed}",
+            *([f"Upgraded from: {self.options.upgrade_from}"] if self.options.upgrade_from else []),
             f"Output: {self.options.output}",
             "Faults: " + (", ".join(f"{count} × {kind}" for kind, count in self.faults.counts.items()) or "none"),
             f"Transactions: {transactions.end}, of which {transactions.abort_count} aborted",

@@ -1,4 +1,7 @@
-"""Kills and restarts the nodes of a soak run, one at a time. Each step is short, so that verification continues."""
+"""Kills, restarts, slows and upgrades the nodes of a soak run, one at a time.
+
+Each step is short, so that verification continues.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +10,11 @@ import http.client
 import random
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from pathlib import Path
 
 import probes
+from cli_tool import Tool
 from soak_cluster import STALL_S
 
 from cluster import Cluster, Node
@@ -18,6 +23,8 @@ from cluster import Cluster, Node
 SPARED_UNTIL = 0.9
 # The longer times exceed the broker session.
 DOWN_S = (0, 2, 5, 20)
+# Long enough for the node to be found degraded.
+SLOW_S = 40
 
 
 def until(label: str, check: Callable[[], bool]) -> Iterator[None]:
@@ -28,6 +35,12 @@ def until(label: str, check: Callable[[], bool]) -> Iterator[None]:
         yield
 
 
+def pause(seconds: float) -> Iterator[None]:
+    """Yield for some time."""
+    end = time.monotonic() + seconds
+    yield from until("the pause ends", lambda: time.monotonic() >= end)
+
+
 class Faults:
     """A seeded sequence of faults. The cluster recovers fully after each."""
 
@@ -36,7 +49,9 @@ class Faults:
         self.counts: Counter[str] = Counter()
         # The node that is meant to be offline.
         self.stopped: Node | None = None
-        self.steps: Iterator[None] | None = None
+        self.steps: Generator[None, None, None] | None = None
+        # The first rolling restart upgrades the nodes to this program.
+        self.upgrade: Path | None = None
         self.others = self.random.sample(self.nodes, len(self.nodes) - 1)
 
     def begin(self, share_of_run: float) -> None:
@@ -47,9 +62,10 @@ class Faults:
         elif self.counts.total() == 1 or is_late:
             kind, nodes = "kill", [self.random.choice(self.nodes)]
         else:
-            kind, nodes = self.random.choice(("kill", "kill", "restart")), [self.random.choice(self.others)]
+            kinds = ("kill", "kill", "restart", "slow node") if self.counts["slow node"] else ("slow node",)
+            kind, nodes = self.random.choice(kinds), [self.random.choice(self.others)]
         self.counts[kind] += 1
-        self.steps = self._restart(kind, nodes)
+        self.steps = self._slow_down(nodes[0]) if kind == "slow node" else self._restart(kind, nodes)
 
     def step(self) -> None:
         """Continue the current fault, and check that no other node has exited."""
@@ -62,20 +78,30 @@ class Faults:
         except StopIteration:
             self.steps = None
 
-    def _restart(self, kind: str, nodes: list[Node]) -> Iterator[None]:
+    def _slow_down(self, node: Node) -> Generator[None, None, None]:
+        self.log(f"slow node: node {node.node_id}")
+        with node.throttled():
+            yield from pause(SLOW_S)
+        yield from until(f"all replicas are in sync after node {node.node_id} was slow", self._is_in_sync)
+        self.log("slow node: all replicas are in sync")
+
+    def _restart(self, kind: str, nodes: list[Node]) -> Generator[None, None, None]:
         for node in nodes:
             self.log(f"{kind}: node {node.node_id}")
             self.stopped = node
             yield from self._kill(node) if kind == "kill" else self._stop(node)
+            node.binary = self.upgrade or node.binary
             node.spawn()
             self.stopped = None
             yield from until(f"all replicas are in sync after the {kind} of node {node.node_id}", self._is_in_sync)
         self.log(f"{kind}: all replicas are in sync")
+        if self.upgrade:
+            self.log(Tool(self.upgrade, nodes[0].bootstrap).text("upgrade", "finalize", "--yes", "--timeout=1m"))
+            self.upgrade = None
 
     def _kill(self, node: Node) -> Iterator[None]:
         node.kill()
-        restart_at = time.monotonic() + self.random.choice(DOWN_S)
-        yield from until("the restart is due", lambda: time.monotonic() >= restart_at)
+        yield from pause(self.random.choice(DOWN_S))
 
     def _stop(self, node: Node) -> Iterator[None]:
         assert node.process is not None

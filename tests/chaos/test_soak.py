@@ -1,4 +1,4 @@
-"""Runs scripts/soak briefly, with a transactional id that crosses the epoch limit."""
+"""Runs scripts/soak briefly, with an upgrade and a transactional id that crosses the epoch limit."""
 
 from __future__ import annotations
 
@@ -14,18 +14,20 @@ from prerequisites import ROOT
 pytestmark = [
     pytest.mark.suite("soak"),
     pytest.mark.long,
-    pytest.mark.needs("streams", "iceberg-python"),
+    pytest.mark.needs("streams", "iceberg-python", "old-binary"),
     pytest.mark.heavy,
     pytest.mark.chronik_only,
 ]
 
 
-def test_brief_soak_verifies_every_record_across_the_epoch_limit(binary: Path, logs: Path) -> None:
+def test_brief_soak_verifies_every_record_across_the_epoch_limit(binary: Path, old_binary: Path, logs: Path) -> None:
     output = logs / "run"
     shutil.rmtree(output, ignore_errors=True)
     command = [str(ROOT / "scripts/soak"), "--minutes=4", "--fault-interval=20", "--aged", f"--output={output}"]
+    command.append(f"--upgrade-from={old_binary}")
     subprocess.run(command, env=os.environ | {"CHRONIK_BINARY": str(binary)}, check=True)
     report = (output / "report.txt").read_text()
     for words in ("Result: passed", "Producer id changes: 1,", "× rolling restart", "× kill", "too short to tell"):
         assert words in report
+    assert "× slow node" in report
     assert "13 of counter-output" in report
