@@ -53,19 +53,20 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
     script = f"""
         (cd /packages && sha256sum --check *.sha256)
         dpkg --install /packages/*.deb
-        unit=/lib/systemd/system/chronik.service
-        findings=$(systemd-analyze verify --man=no $unit 2>&1)
+        findings=$(systemd-analyze verify --man=no /lib/systemd/system/chronik.service 2>&1)
         [[ $findings != *chronik* ]]
-        start_service $unit
+        systemctl start chronik
+        chronik status --wait 5m
         {ROUND_TRIP}
         source /usr/share/bash-completion/completions/chronik
         {COMPLETE}
         test -z "$(ss -Hltn | grep -vF -e 127.0.0.1: -e '[::1]:')"
-        stop_service
+        systemctl stop chronik
         echo 'num.partitions = 7' >>/etc/chronik/chronik.toml
         sed -i 's/^#audit/audit/' /etc/chronik/chronik.toml
         dpkg --install /packages/*.deb
-        start_service $unit
+        systemctl start chronik
+        chronik status --wait 5m
         test "$(kcat -b localhost:9092 -C -t orders -e)" = hello
         chronik config get num.partitions | grep -w 7
         logrotate --force /etc/logrotate.d/chronik
@@ -73,7 +74,7 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
             chronik topic create "t$((++n))"
             ((SECONDS < 600))
         done
-        stop_service
+        systemctl stop chronik
         dpkg --purge chronik
         test ! -e /usr/bin/chronik -a ! -e /etc/chronik -a ! -e /etc/logrotate.d/chronik
         test -s /var/log/chronik/audit.json.1
@@ -88,9 +89,10 @@ def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: 
         tar -xzf /packages/*.tar.gz -C /usr/local --strip-components 1 --no-overwrite-dir
         useradd --system --user-group --home-dir /var/lib/chronik chronik
         install -D -m 644 /usr/local/share/doc/chronik/chronik.toml /etc/chronik/chronik.toml
-        start_service /usr/local/lib/systemd/system/chronik.service
+        systemctl start chronik
+        chronik status --wait 5m
         {ROUND_TRIP}
-        stop_service
+        systemctl stop chronik
         zgrep -c 'Permission is hereby granted' /usr/local/share/doc/chronik/third-party-licenses.gz
         head -c 32 /dev/urandom | base64 >/etc/chronik/cluster-secret
         sed -i '/^#tls/!s/^#\\([a-z]\\)/\\1/' /etc/chronik/chronik.toml

@@ -15,11 +15,13 @@ pytestmark = [pytest.mark.suite("scripts"), pytest.mark.default, pytest.mark.no_
 SHELL_SCRIPTS = [
     ".ci/run",
     *(f"scripts/{name}" for name in ("test", "install-test-tools", "cluster", "compare", "package", "check-macos")),
+    "scripts/build-dist",
     "scripts/soak",
     *(f"docker/{name}" for name in ("entrypoint", "health", "install", "run-as-owner", "start", "storage")),
     "scripts/lib/**/*.sh",
     "tests/docs/stage.sh",
     "tests/lib/as-namespace-root",
+    "tests/packaging/stand_ins/*",
     "packaging/debian/p*",
     "packaging/python/launcher",
     "charts/chronik/files/*.sh",

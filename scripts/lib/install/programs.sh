@@ -178,4 +178,5 @@ install_packaging_tools() {
     install_system_wide iproute2 ip
     install_system_wide kcat kcat
     install_system_wide logrotate logrotate
+    install_system_wide xfsprogs mkfs.xfs
 }
