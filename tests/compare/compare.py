@@ -6,6 +6,7 @@ cases, by group:
   node        small latency produce-100 produce-1k consume-1 consume-8 fsync
   cluster     replicated idle topics failover (three Chronik nodes)
   tls         tls-produce tls-consume (Chronik with and without TLS)
+  bucket      bucket-produce (Chronik with and without uploads to a directory)
   access      access-small access-latency access-produce-1k access-consume-1 (a secured node with and without the
               audit log, single sign-on and 300 groups in each token)
   conditions  cold-backlog cold-backlog-200 cold-append slow-writes crash (one node on a cloud disk; needs root)
@@ -55,7 +56,7 @@ import compare_tables
 import compare_traffic
 import compare_zones
 from compare_chart import chart
-from compare_node import ACCESS_WORKLOADS, TLS_WORKLOADS, WORKLOADS
+from compare_node import ACCESS_WORKLOADS, BUCKET_WORKLOADS, TLS_WORKLOADS, WORKLOADS
 from compare_report import Results, report
 from compare_tools import Options, Runner, Samples
 from compare_traffic import TRAFFIC
@@ -67,6 +68,7 @@ GROUPS = {
     "traffic": list(TRAFFIC),
     "node": list(WORKLOADS),
     "tls": list(TLS_WORKLOADS),
+    "bucket": list(BUCKET_WORKLOADS),
     "access": list(ACCESS_WORKLOADS),
     "cluster": list(compare_cluster.CASES),
     "conditions": [*compare_disk.CASES, *compare_zones.CASES, *compare_faults.CASES],
@@ -93,6 +95,7 @@ SETUPS: list[tuple[list[str], Callable[[Options, dict[str, Path], list[str]], St
     *(([case for case, it in TRAFFIC.items() if it.nodes == nodes], compare_traffic.started) for nodes in (1, 3)),
     ([*WORKLOADS, "memory"], compare_node.started),
     (GROUPS["tls"], compare_node.started_with_tls),
+    (GROUPS["bucket"], compare_node.started_with_bucket),
     (GROUPS["access"], compare_access.started),
     (list(compare_disk.CASES), compare_disk.started),
     (list(compare_zones.CASES), compare_zones.started),

@@ -23,6 +23,7 @@ SECTIONS: dict[str, dict[str, Callable[[Results], str]]] = {
         "level": compare_report.level_or_ahead,
         "cluster": partial(compare_report.cluster_table, has_targets=False),
         "tls": compare_report.tls_table,
+        "bucket": compare_report.bucket_table,
         "tables": partial(compare_report.tables_table, has_targets=False),
         "runs": compare_report.runs,
     },

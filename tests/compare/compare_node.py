@@ -6,10 +6,11 @@ import contextlib
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from cli_tool import Tool
 from compare_tools import (
     MB,
     WARM_JIT_CORES,
@@ -65,6 +66,8 @@ WORKLOADS = {
     "fsync": Workload("produce", 1000, 300, "-clients 4 -window 1000 -spread", "-partitions 100 -fsync", 2000),
 }
 TLS_WORKLOADS = {"tls-produce": WORKLOADS["produce-1k"], "tls-consume": WORKLOADS["consume-1"]}
+# The bucket keeps the records of all turns.
+BUCKET_WORKLOADS = {"bucket-produce": replace(WORKLOADS["produce-1k"], megabytes=300)}
 # Authorization costs the same for each request, so small requests show it best. `latency` has the small fetches.
 ACCESS_WORKLOADS = {f"access-{case}": WORKLOADS[case] for case in ("small", "latency", "produce-1k", "consume-1")}
 
@@ -114,6 +117,29 @@ def running_with_tls(options: Options) -> Iterator[System]:
         with security.broker(options.binary, directory, settings) as node:
             client = {"KAFKA_CA": str(directory / "ca.pem"), "KAFKA_STORE": str(directory / "server.store")}
             yield System("tls", [node], options.go_suite, client)
+
+
+class UploadingSystem(System):
+    """A node with a bucket. A load ends when its records are uploaded."""
+
+    tool: Tool
+
+    def load(self, action: str, topic: str, flags: str = "") -> Sample:
+        result = super().load(action, topic, flags)
+        if action == "produce":
+            self.tool.text("remote", "flush")
+        return result
+
+
+@contextlib.contextmanager
+def running_with_bucket(options: Options) -> Iterator[System]:
+    """Run Chronik with a directory as its bucket."""
+    with tempfile.TemporaryDirectory(prefix="chronik-compare-") as bucket:
+        settings = options.settings | {"CHRONIK_REMOTE_STORAGE_URL": f"file://{bucket}"}
+        with running("chronik", options.binary, replace(options, settings=settings)) as started:
+            system = UploadingSystem("bucket", started.nodes, options.go_suite)
+            system.tool = Tool(options.binary, started.nodes[0].bootstrap)
+            yield system
 
 
 class Writer(contextlib.ExitStack):
@@ -221,3 +247,10 @@ def started_with_tls(options: Options, programs: dict[str, Path], _: list[str]) 
     """Run Chronik with and without TLS."""
     with running("chronik", programs["chronik"], options) as plain, running_with_tls(options) as encrypted:
         yield lambda case: run_workload(TLS_WORKLOADS[case], [plain, encrypted], options)
+
+
+@contextlib.contextmanager
+def started_with_bucket(options: Options, programs: dict[str, Path], _: list[str]) -> Iterator[Runner]:
+    """Run Chronik with and without a bucket."""
+    with running("chronik", programs["chronik"], options) as plain, running_with_bucket(options) as uploading:
+        yield lambda case: run_workload(BUCKET_WORKLOADS[case], [plain, uploading], options)

@@ -390,6 +390,13 @@ def tls_table(results: Results) -> str:
     return table(["Chronik", "Plaintext", "TLS"], lines)
 
 
+def bucket_table(results: Results) -> str:
+    """Format Chronik's CPU time with and without uploads."""
+    costs = [values(results, "bucket-produce", "cpu_s_gb", it) for it in ("chronik", "bucket")]
+    lines = [[f"{LABELS['produce-1k']}: {UNITS['cpu_s_gb']}", *map(spread, costs)]] if all(costs) else []
+    return table(["Chronik", "Without a bucket", "With uploads"], lines)
+
+
 def operations_table(results: Results) -> str:
     """Format the results of the group `operations`."""
     other, measured = baseline(results), rows_of(results, ((*it, None) for it in OPERATIONS))
@@ -462,6 +469,6 @@ def runs(results: Results) -> str:
 def report(results: Results) -> str:
     """Format everything that was measured."""
     sections = (runs, traffic_table, node_table, conditions_table, level_or_ahead, cluster_table, tls_table)
-    others = (access_table, operations_table, tables_table, counts_table, builds_table)
+    others = (bucket_table, access_table, operations_table, tables_table, counts_table, builds_table)
     parts = [section(results) for section in (*sections, *others)]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

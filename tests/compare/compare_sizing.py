@@ -25,6 +25,8 @@ DESCRIPTIONS = {
     "replica": "kB of memory per replica with records",
     "connection": "kB of memory per idle plaintext connection",
     "stored": "Bytes on disk per byte of 1 KB values",
+    "upload": "CPU s per GB uploaded to the bucket",
+    "table": "CPU s per GB of JSON that becomes rows of a table",
 }
 
 
@@ -48,6 +50,8 @@ def unit_costs(results: Results) -> dict[str, float]:
         "replica": get("failover", "replica_kb"),
         "connection": get("replicated", "connection_kb"),
         "stored": get("produce-1k", "disk_bytes_record") / 1000,
+        "upload": get("bucket-produce", "cpu_s_gb", "bucket") - get("bucket-produce", "cpu_s_gb"),
+        "table": get("table-bulk", "cpu_s_gb"),
     }
     # Noise can make a small difference negative.
     return {name: larger(cost, 0) for name, cost in costs.items()}
@@ -64,6 +68,8 @@ class Example:
     partitions: int
     connections: int
     hours: int
+    bucket_mb_s: int = 0
+    table_mb_s: int = 0
 
     def inputs(self) -> dict[str, int]:
         """Return the workload by the symbols of the formulas."""
@@ -75,6 +81,8 @@ class Example:
             "Partitions, `P`": self.partitions,
             "Connections per node, `K`": self.connections,
             "Hours of retention, `H`": self.hours,
+            "MB/s uploaded, `B`": self.bucket_mb_s,
+            "MB/s into tables, `T`": self.table_mb_s,
         }
 
     def needs(self, cost: dict[str, float]) -> dict[str, float]:
@@ -84,6 +92,7 @@ class Example:
         share = min(1, REPLICATION_FACTOR / live)
         cpu = gb_s * (cost["write"] + followers * cost["follow"] + self.readers * cost["read"])
         cpu += (self.requests_s * cost["request"] + self.partitions * REPLICATION_FACTOR * cost["idle"]) / 1e6
+        cpu += (self.bucket_mb_s * (cost["upload"] + cost["tls_out"]) + self.table_mb_s * cost["table"]) / 1000
         tls = gb_s * (REPLICATION_FACTOR * cost["tls_in"] + (followers + self.readers) * cost["tls_out"])
         state_kb = self.partitions * share * cost["replica"] + self.connections * cost["connection"]
         return {
@@ -92,14 +101,14 @@ class Example:
             "process memory, MB": HEADROOM * (cost["base"] + state_kb / 1000),
             "disk, GB": gb_s * share * cost["stored"] * self.hours * 3600 / DISK_FILL_MAX,
             "network in and disk writes, MB/s": self.mb_s * share,
-            "network out, MB/s": self.mb_s * (followers + self.readers) / live,
+            "network out, MB/s": (self.mb_s * (followers + self.readers) + self.bucket_mb_s + self.table_mb_s) / live,
         }
 
 
 EXAMPLES = {
-    "Small": Example(3, 10, 2, 1_000, 300, 200, 72),
-    "Medium": Example(6, 200, 3, 10_000, 5_000, 2_000, 24),
-    "Large": Example(12, 1_000, 3, 50_000, 50_000, 10_000, 12),
+    "Small": Example(3, 10, 2, 1_000, 300, 200, 72, 10, 1),
+    "Medium": Example(6, 200, 3, 10_000, 5_000, 2_000, 24, 200, 20),
+    "Large": Example(12, 1_000, 3, 50_000, 50_000, 10_000, 12, 1_000, 100),
 }
 
 

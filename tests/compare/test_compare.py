@@ -9,6 +9,7 @@ import os
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
@@ -264,9 +265,11 @@ def test_unit_costs_are_derived_only_from_measured_cases() -> None:
 
 
 def test_an_example_follows_the_documented_formulas() -> None:
-    costs = dict(zip(DESCRIPTIONS, [1, 2, 0.5, 0.2, 0.1, 100, 10, 100, 8, 20, 1.4], strict=True))
+    costs = dict(zip(DESCRIPTIONS, [1, 2, 0.5, 0.2, 0.1, 100, 10, 100, 8, 20, 1.4, 0.9, 20], strict=True))
     example = Example(nodes=5, mb_s=1000, readers=4, requests_s=7000, partitions=10_000, connections=2000, hours=1)
     assert list(example.needs(costs).values()) == pytest.approx([4, 4.6, 400, 5400, 750, 1500])
+    example = replace(example, bucket_mb_s=1000, table_mb_s=100)
+    assert list(example.needs(costs).values()) == pytest.approx([5.5, 6.1, 400, 5400, 750, 1775])
 
 
 def test_a_page_without_its_markers_is_rejected() -> None:
@@ -310,7 +313,7 @@ def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tm
     assert "| produce, replicated |" in done.stdout
     # Each partition starts with one record.
     assert results["consume-8"]["samples"]["chronik"]["records"] == [8 * (800 + 6)]
-    assert not any(map(math.isnan, unit_costs(results).values()))
+    assert [name for name, cost in unit_costs(results).items() if math.isnan(cost)] == ["table"]
     refused = compare(binary, "--render", tmp_path / "results.json", "--update-docs", "--output", tmp_path)
     assert (refused.returncode, "non-standard options" in refused.stderr) == (1, True)
 
