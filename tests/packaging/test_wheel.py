@@ -107,10 +107,11 @@ def test_both_programs_run(project: Project) -> None:
 def test_example_and_manual_pass_with_a_killed_leader(project: Project) -> None:
     shutil.copytree(ROOT / "examples/orders", project.home / "orders")
     shown = [block.text for block in blocks("docs/testing-applications.md") if block.language == "python"]
+    shown += [block.text for block in blocks("README.md") if block.rule.suite == "wheel"]
     (project.home / "orders/test_manual.py").write_text("\n".join(shown))
     # The fixtures need no activated environment.
     done = project.run(project.bin / "pytest", "--strict-markers", "orders", PATH="")
-    assert done.returncode == 0 and "6 passed" in done.stdout, done.stdout
+    assert done.returncode == 0 and "7 passed" in done.stdout, done.stdout
     assert list((project.home / "tmp").glob("chronik-dev-*")) == []
 
 
