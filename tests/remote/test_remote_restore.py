@@ -319,6 +319,18 @@ def test_flush_fails_while_the_bucket_does(new_site: NewSite, prefix: S3Prefix, 
     assert site.objects(topic)[-1].end_offset == BATCH_RECORDS
 
 
+def test_flush_and_reclaim_work_right_after_a_node_has_stopped(new_site: NewSite, directory: Directory) -> None:
+    """Metadata responses still list the node."""
+    site = new_site(3, directory).start()
+    site.new_topic().write_batch()
+    site.flush()
+    site.stop(3)
+    eventually("node 3 is fenced", lambda: site.node(1).unfenced_nodes() == [1, 2])
+    for command in (["reclaim", "--dry-run"], ["flush"]):
+        done = site.command(*command, "-b", site.node(1).bootstrap)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+
 @pytest.mark.default(failure="restore")
 @pytest.mark.needs_only()
 def test_restore_refuses_a_running_cluster_a_wrong_id_and_an_empty_location(
