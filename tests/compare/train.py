@@ -31,7 +31,9 @@ STREAMS = [
     (12, 40, 200_000, "-clients 2 -batch-bytes 8000"),
     (24, 4000, 30_000, "-clients 2 -spread"),
 ]
-EVENTS, SECONDS = 10_000, 4.0
+# These fill a segment with every codec.
+SEGMENT_EVENTS = 4_000
+EVENTS, SECONDS, TIMEOUT_S = 10_000, 4.0, 300
 
 
 def stream(system: System, options: Options) -> None:
@@ -55,18 +57,18 @@ def share(system: System, tool: Tool, topic: str, count: int) -> None:
     """Let a share group accept the records of a topic."""
     tool.text("config", "set", "--yes", f"--group=share-{topic}", "share.auto.offset.reset=earliest")
     command = [str(go_share_member()), system.nodes[0].bootstrap, topic, f"share-{topic}", "member", "accept"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as member:
+    with subprocess.Popen(["timeout", str(TIMEOUT_S), *command], stdout=subprocess.PIPE) as member:
         for line in member.stdout or []:
             event, _, items = json.loads(line)
             count -= len(items) * (event == "delivered")
             if count <= 0:
                 member.terminate()
-    expect("exit code of the share group's member", member.returncode, 0)
+    expect("records that the share group has not received", max(count, 0), 0)
 
 
 def compress(system: System, options: Options) -> None:
     """Write each codec in large and small batches, read the records with groups, and compact them."""
-    node, values = system.nodes[0], clicks(options.scaled(EVENTS), 7)
+    node, values = system.nodes[0], clicks(max(options.scaled(EVENTS), SEGMENT_EVENTS), 7)
     tool = Tool(options.binary, node.bootstrap)
     lines = [b"key-%d %s" % (number * 7 % 3001, value) for number, value in enumerate(values)]
     for codec in CODECS:
@@ -77,9 +79,8 @@ def compress(system: System, options: Options) -> None:
         tool.raw("consume", codec, "--group=readers")
         share(system, tool, codec, 2 * len(lines))
         tool.text("config", "set", "--yes", f"--topic={codec}", "cleanup.policy=compact")
-    rolled = [codec for codec in CODECS if sum(it.suffix == ".log" for it in system.files(codec)) > 1]
     checkpoint = node.data_dir / "cleaner-offset-checkpoint"
-    eventually("the topics are compacted", lambda: all(f"\n{it} 0 " in checkpoint.read_text() for it in rolled))
+    eventually("the topics are compacted", lambda: all(f"\n{it} 0 " in checkpoint.read_text() for it in CODECS))
 
 
 def shut_down(system: System) -> None:
