@@ -23,7 +23,7 @@ from cluster import Cluster, Node
 SPARED_UNTIL = 0.9
 # The longer times exceed the broker session.
 DOWN_S = (0, 2, 5, 20)
-# Long enough for the node to be found degraded.
+# Twice the time in which a cluster should recover from a slow node.
 SLOW_S = 40
 
 

@@ -20,11 +20,14 @@ pytestmark = [
 ]
 
 
-def test_brief_soak_verifies_every_record_across_the_epoch_limit(binary: Path, old_binary: Path, logs: Path) -> None:
-    output = logs / "run"
+@pytest.mark.parametrize("start", ["new", "upgraded"])
+def test_brief_soak_verifies_every_record_across_the_epoch_limit(
+    binary: Path, old_binary: Path, logs: Path, start: str
+) -> None:
+    output = logs / start
     shutil.rmtree(output, ignore_errors=True)
     command = [str(ROOT / "scripts/soak"), "--minutes=4", "--fault-interval=20", "--aged", f"--output={output}"]
-    command.append(f"--upgrade-from={old_binary}")
+    command += [f"--upgrade-from={old_binary}"] if start == "upgraded" else []
     subprocess.run(command, env=os.environ | {"CHRONIK_BINARY": str(binary)}, check=True)
     report = (output / "report.txt").read_text()
     for words in ("Result: passed", "Producer id changes: 1,", "× rolling restart", "× kill", "too short to tell"):
