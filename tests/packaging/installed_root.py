@@ -12,6 +12,7 @@ from namespaces import unshare
 from prerequisites import MissingPrerequisite, program
 
 STAND_INS = Path(__file__).with_name("stand_ins")
+PATH = "/stand_ins:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # Creates the root directory below $1, and enters it. Changes to the system directories go to a tmpfs. The checkout and
 # the user's files are not visible.
 NEW_ROOT = f"""
@@ -29,7 +30,7 @@ done
 mkdir dev proc run tmp
 chmod 1777 tmp
 mount -t proc proc proc
-cp {shlex.quote(str(STAND_INS))}/* usr/local/bin
+cp -R {shlex.quote(str(STAND_INS))} stand_ins
 """
 SETUP = f"""
 ip link set lo up
@@ -48,5 +49,4 @@ def run_in_new_root(directory: Path, packages: Path, script: str) -> str:
     program("ip", "iproute2")
     isolate = unshare("--net", "--pid", "--fork", "--kill-child")
     command = [*isolate, "sh", "-ec", SETUP, "sh", str(directory), str(packages), script]
-    environment = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
-    return subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
+    return subprocess.run(command, env={"PATH": PATH}, stdout=subprocess.PIPE, text=True, check=True).stdout

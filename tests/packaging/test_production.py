@@ -9,13 +9,14 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from installed_root import NEW_ROOT
+from installed_root import NEW_ROOT, PATH
 from namespaces import unshare
 from pages import blocks
 from s3_server import ACCESS_KEY, SECRET_KEY
@@ -35,22 +36,30 @@ pytestmark = [
 
 NODES = ["node1", "node2", "node3"]
 ADDRESSES = {name: f"10.0.0.{number}" for number, name in enumerate([*NODES, "workstation"], 1)}
-VALUES = {"YOUR_KEY_ID": ACCESS_KEY, "YOUR_SECRET_KEY": f"{SECRET_KEY}\nAWS_ENDPOINT_URL=http://workstation:9000"}
+REPLACEMENTS = {
+    "YOUR_KEY_ID": ACCESS_KEY,
+    "YOUR_SECRET_KEY": f"{SECRET_KEY}\nAWS_ENDPOINT_URL=http://workstation:9000",
+    # The hosts reach no mirror, and Prometheus is not installed as a service.
+    "sudo apt update": "",
+    "sudo systemctl restart prometheus": "setpriv --reuid prometheus --regid prometheus --clear-groups prometheus "
+    "--config.file /etc/prometheus/prometheus.yml --storage.tsdb.path /tmp/prometheus >prometheus.log 2>&1 &",
+}
 EXPORTS = "/root/.exports"
 # The arguments are a new directory, the test's directory, the host's name, its disk, and the directory of the tools.
 BOOT = f"""
 mkdir "$1"
 {NEW_ROOT}
-mkdir -p homes root sys ".$5"
-mount --bind -r "$5" ".$5"
+mkdir homes root sys
 mount --bind "$2/homes" homes
 mount --bind "$2/homes/$3" root
+mkdir -p ".$5"
+mount --bind -r "$5" ".$5"
 mount -t tmpfs dev dev
 cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fd /dev/stdin /dev/stdout /dev/stderr dev
 cp -aL "$4" dev/nvme1n1
-rm -f etc/hosts etc/fstab && cp "$2/hosts" etc/hosts
+cp "$2/hosts" .
 hostname "$3"
-exec chroot . sh -c 'touch {EXPORTS} && exec sleep infinity'
+exec chroot . sh -ec 'rm -f /etc/hosts /etc/fstab; mv /hosts /etc; touch {EXPORTS}; exec sleep infinity'
 """
 
 
@@ -75,7 +84,7 @@ class Host:
         """Run commands in root's home directory, with the variables that earlier ones have exported."""
         script = f"cd; . {EXPORTS}\n{script}\nexport -p >{EXPORTS}"
         enter = ["nsenter", "--target", self.pid, "--mount", "--net", "--uts", "--pid", "--root", "--wd"]
-        path = f"/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{CACHE.resolve()}/bin"
+        path = f"{PATH}:{CACHE.resolve()}/bin"
         command = [*enter, "timeout", "600", "bash", "-eo", "pipefail", "-c", script]
         done = subprocess.run(command, env={"PATH": path, "HOME": "/root"}, stdout=subprocess.PIPE, check=False)
         print(script, done.stdout.decode(), sep="\n")
@@ -107,7 +116,8 @@ def hosts(binary: Path, tmp_path: Path) -> Iterator[dict[str, Host]]:
         shutil.copytree(ROOT / "charts", clone / "charts")
         credentials = f"MINIO_ROOT_USER={ACCESS_KEY} MINIO_ROOT_PASSWORD={SECRET_KEY} MINIO_UPDATE=off"
         workstation.run(f"""
-            mkdir -p minio/my-bucket
+            getent passwd prometheus || useradd --system --user-group prometheus
+            mkdir -p /etc/prometheus minio/my-bucket
             {credentials} {prerequisites.minio().resolve()} server --address :9000 minio >minio.log 2>&1 &
             until curl -fs localhost:9000/minio/health/ready; do sleep 0.2; done""")
         yield found
@@ -117,22 +127,31 @@ def test_checklist_gives_a_secured_and_monitored_cluster_with_a_backup(hosts: di
     workstation = hosts["workstation"]
     for block in blocks("docs/production.md"):
         text = block.text
-        for placeholder, value in VALUES.items():
-            text = text.replace(placeholder, value)
-        for name in NODES if text.startswith("# On each host") else ["workstation"]:
-            report = hosts[name].run(text)
-    assert "skipped" not in report
+        for shown, value in REPLACEMENTS.items():
+            text = text.replace(shown, value)
+        for number, name in enumerate(NODES if text.startswith("# On each host") else ["workstation"], 1):
+            report = hosts[name].run(text.replace("\nid=1\n", f"\nid={number}\n"))
+    # No check is skipped, and none has a note.
+    assert re.search(r"complete.\nok: .*remote.*limits, clocks, data, exposed, build\nData format.*\n$", report)
 
-    workstation.run("prometheus --config.file secrets/prometheus.yml >prometheus.log 2>&1 &")
+    def is_monitored() -> bool:
+        targets, rules = (
+            workstation.run(f"sleep 1; curl -fs localhost:9090/api/v1/{it}") for it in ("targets", "rules")
+        )
+        assert [it["health"] for it in json.loads(targets)["data"]["activeTargets"]] == ["up"] * 3
+        groups = json.loads(rules)["data"]["groups"]
+        return {(it["health"], it["state"]) for group in groups for it in group["rules"]} == {("ok", "inactive")}
 
-    def query(expression: str) -> list[str]:
-        found = workstation.run(f"curl -fs localhost:9090/api/v1/query --data-urlencode query='{expression}'")
-        return [it["value"][1] for it in json.loads(found)["data"]["result"]]
-
-    eventually("Prometheus scrapes all nodes", lambda: query("up") == ["1"] * 3)
-    assert query('ALERTS{alertstate="firing"}') == []
-    refused = workstation.run("CHRONIK_COMMAND_CONFIG= chronik topic list -b node1 2>&1 || echo failed")
-    assert refused.endswith("failed\n") and "TLS" in refused
+    eventually("Prometheus scrapes all nodes, and no alert is pending", is_monitored)
+    workstation.run("""
+        openssl verify -x509_strict -CAfile secrets/ca.pem secrets/server.pem
+        curl -s --cacert secrets/ca.pem -w '%{http_code}' -o /dev/null https://node1:9644/metrics | grep 401
+        password="password=\\"$(cat secrets/shop-password)\\";"
+        sed "s/username=.*/username=\\"shop\\" $password/" secrets/admin.properties >shop
+        chronik consume orders --group shop --command-config shop | grep order
+        (chronik topic create other --command-config shop || true) 2>&1 | grep AUTHORIZATION_FAILED
+        sed 's/SASL_SSL/SSL/; /sasl\\|username/d' secrets/admin.properties >anonymous
+        (chronik topic list --command-config anonymous || true) 2>&1 | grep -i authentication""")
 
     hosts["node1"].run("systemctl stop chronik")
     workstation.run("chronik produce orders -p 0 second && chronik remote flush")
