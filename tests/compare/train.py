@@ -12,6 +12,7 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 
 from cli_tool import Tool
 from compare_batches import CODECS
@@ -57,7 +58,8 @@ def share(system: System, tool: Tool, topic: str, count: int) -> None:
     """Let a share group accept the records of a topic."""
     tool.text("config", "set", "--yes", f"--group=share-{topic}", "share.auto.offset.reset=earliest")
     command = [str(go_share_member()), system.nodes[0].bootstrap, topic, f"share-{topic}", "member", "accept"]
-    with subprocess.Popen(["timeout", str(TIMEOUT_S), *command], stdout=subprocess.PIPE) as member:
+    # The member reports its own shutdown as an error.
+    with subprocess.Popen(["timeout", str(TIMEOUT_S), *command], stdout=PIPE, stderr=DEVNULL) as member:
         for line in member.stdout or []:
             event, _, items = json.loads(line)
             count -= len(items) * (event == "delivered")
