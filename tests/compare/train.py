@@ -32,8 +32,6 @@ STREAMS = [
     (12, 40, 200_000, "-clients 2 -batch-bytes 8000"),
     (24, 4000, 30_000, "-clients 2 -spread"),
 ]
-# These fill a segment with every codec.
-SEGMENT_EVENTS = 4_000
 EVENTS, SECONDS, TIMEOUT_S = 10_000, 4.0, 300
 
 
@@ -70,7 +68,8 @@ def share(system: System, tool: Tool, topic: str, count: int) -> None:
 
 def compress(system: System, options: Options) -> None:
     """Write each codec in large and small batches, read the records with groups, and compact them."""
-    node, values = system.nodes[0], clicks(max(options.scaled(EVENTS), SEGMENT_EVENTS), 7)
+    # Far fewer records would not fill a segment with every codec.
+    node, values = system.nodes[0], clicks(EVENTS, 7)
     tool = Tool(options.binary, node.bootstrap)
     lines = [b"key-%d %s" % (number * 7 % 3001, value) for number, value in enumerate(values)]
     for codec in CODECS:
