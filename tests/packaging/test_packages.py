@@ -71,7 +71,7 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
         chronik config get num.partitions | grep -w 7
         logrotate --force /etc/logrotate.d/chronik
         until grep CreateTopics /var/log/chronik/audit.json; do
-            chronik topic create "t$((++n))"
+            chronik topic create "t$SECONDS" --if-not-exists
             ((SECONDS < 600))
         done
         systemctl stop chronik
