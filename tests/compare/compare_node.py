@@ -119,6 +119,7 @@ def running_with_tls(options: Options) -> Iterator[System]:
             yield System("tls", [node], options.go_suite, client)
 
 
+@dataclass(kw_only=True)
 class UploadingSystem(System):
     """A node with a bucket. A load ends when its records are uploaded."""
 
@@ -137,9 +138,8 @@ def running_with_bucket(options: Options) -> Iterator[System]:
     with tempfile.TemporaryDirectory(prefix="chronik-compare-") as bucket:
         settings = options.settings | {"CHRONIK_REMOTE_STORAGE_URL": f"file://{bucket}"}
         with running("chronik", options.binary, replace(options, settings=settings)) as started:
-            system = UploadingSystem("bucket", started.nodes, options.go_suite)
-            system.tool = Tool(options.binary, started.nodes[0].bootstrap)
-            yield system
+            tool = Tool(options.binary, started.nodes[0].bootstrap)
+            yield UploadingSystem("bucket", started.nodes, options.go_suite, tool=tool)
 
 
 class Writer(contextlib.ExitStack):
