@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_client::{Client, Deadline, Node};
+use chronik_client::{Address, Client, Deadline, Node};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
@@ -139,6 +139,12 @@ impl Layout {
     /// Iterates over the ids of all partitions.
     pub fn ids(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions().map(|(name, partition)| TopicPartition::new(Arc::clone(name), partition.index))
+    }
+
+    /// Omits the fenced nodes, which Metadata responses list for some more seconds.
+    pub(crate) fn without(mut self, fenced: &BTreeMap<i32, Address>) -> Self {
+        self.nodes.retain(|node| !fenced.contains_key(&node.id));
+        self
     }
 
     /// Returns whether a node is active.

@@ -87,13 +87,12 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     // Fetch this first. Otherwise a node that is unregistered between the requests would appear as a member that is not
     // leaving.
     let leaving = leaving(client, deadline)?;
-    let mut layout = Layout::fetch_all(client, deadline)?;
+    let layout = Layout::fetch_all(client, deadline)?;
     let quorum = quorum(client, deadline).unwrap_or_default();
     let mut addresses: BTreeMap<i32, Option<String>> =
         quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
     let fenced = fenced(client, deadline);
-    // Metadata responses list a node for some seconds after it is fenced.
-    layout.nodes.retain(|node| !fenced.contains_key(&node.id));
+    let layout = layout.without(&fenced);
     let active = layout.nodes.iter().map(|node| node.id);
     let versions = Versions::fetch(client, active, deadline).ok().flatten();
     let mut standings = standings(client, deadline).unwrap_or_default();

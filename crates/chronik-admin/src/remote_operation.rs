@@ -34,9 +34,7 @@ impl RemoteOperation {
     /// Fails unless every active node knows the operation and has a bucket.
     pub fn check_support(self, client: &Client, deadline: Deadline) -> Result<(), AdminError> {
         let request = DescribeRemoteOperationRequest { is_reclaim: self == Self::Reclaim };
-        let (nodes, fenced) = (Layout::fetch(client, [""; 0], deadline)?.nodes, fenced(client, deadline));
-        // Metadata responses list a node for some seconds after it is fenced.
-        for node in nodes.iter().filter(|node| !fenced.contains_key(&node.id)) {
+        for node in Layout::fetch(client, [""; 0], deadline)?.without(&fenced(client, deadline)).nodes {
             let response = Route { client, target: Target::Node(node.id), deadline }.send(&request)?;
             let problem = match response.error_code {
                 0 if response.has_bucket => continue,

@@ -116,15 +116,14 @@ impl Snapshot {
         // Skip requests that the ACLs would deny, because each denial is written to the audit log.
         let ClusterDescription { fenced, operations } = describe_cluster(client, deadline);
         let operations = operations.unwrap_or_default();
-        let (mut layout, readable) = if operations.may_describe_configs() {
+        let (layout, readable) = if operations.may_describe_configs() {
             let layout = Layout::fetch_all(client, deadline)?;
             let names = layout.topics.keys().cloned().collect();
             (layout, names)
         } else {
             Layout::with_readable_configs(client, deadline)?
         };
-        // Metadata responses still list a node for a few seconds after it has shut down.
-        layout.nodes.retain(|node| !fenced.contains_key(&node.id));
+        let layout = layout.without(&fenced);
         let disks: BTreeMap<i32, Result<NodeDisks, String>> = if operations.may_describe() {
             disks(client, &layout, None, deadline)
         } else {
