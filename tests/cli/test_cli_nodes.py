@@ -416,6 +416,15 @@ def test_doctor_reports_when_a_node_went_offline(binary: Path) -> None:
         eventually("doctor shows the time", is_dated)
 
 
+def test_settings_are_read_from_another_node_if_the_first_has_just_failed(binary: Path) -> None:
+    """Metadata responses still list the node."""
+    with Cluster(binary) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.nodes[1].bootstrap)
+        cluster.nodes[0].kill()
+        assert "log.retention.ms" in tool.text("config", "get", "log.retention.ms", "--timeout=3s")
+
+
 @pytest.mark.failure_detection
 def test_status_works_without_a_quorum(binary: Path) -> None:
     """The last of three nodes still reports the metadata that it has."""

@@ -116,6 +116,12 @@ pub(crate) fn is_chronik(client: &Client, deadline: Deadline) -> Result<bool, Ad
     Ok(features.iter().any(|feature| feature.name.starts_with("chronik.")))
 }
 
+/// Returns the first node that responds. The client also lists nodes that have just stopped.
+pub fn responding_node(client: &Client, deadline: Deadline) -> Option<i32> {
+    let mut responses = probe(client, client.nodes().into_iter().map(|node| node.id), deadline);
+    responses.find(|(_, response)| response.is_ok()).map(|(node, _)| node)
+}
+
 /// Sends each node a request that needs no authorization. A node that fails maps to its error message.
 pub(crate) fn probe(
     client: &Client,
