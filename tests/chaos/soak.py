@@ -90,8 +90,8 @@ class Soak:
         self.copy = Path(shutil.copy(binary, options.output / "chronik-server"))
         self.cluster = soak_cluster.new_cluster(options.upgrade_from or self.copy, options.output, self.bucket)
         self.clients = Clients(self.scratch, self.fail)
-        self.faults = Faults(self.cluster, options.seed, self.log, self.fail)
-        self.faults.upgrade = self.copy if options.upgrade_from else None
+        upgrade = self.copy if options.upgrade_from else None
+        self.faults = Faults(self.cluster, options.seed, upgrade, self.log, self.fail)
         self.resources = Resources(self.cluster.nodes, self.bucket, options.output / "samples.tsv")
         self.began = time.monotonic()
         self.next_sample_s, self.next_progress_s = 0.0, float(PROGRESS_S)

@@ -44,14 +44,16 @@ def pause(seconds: float) -> Iterator[None]:
 class Faults:
     """A seeded sequence of faults. The cluster recovers fully after each."""
 
-    def __init__(self, cluster: Cluster, seed: int, log: Callable[[str], None], fail: Callable[[str], None]) -> None:
+    def __init__(
+        self, cluster: Cluster, seed: int, upgrade: Path | None, log: Callable[[str], None], fail: Callable[[str], None]
+    ) -> None:
         self.nodes, self.random, self.log, self.fail = cluster.nodes, random.Random(seed), log, fail
         self.counts: Counter[str] = Counter()
         # The node that is meant to be offline.
         self.stopped: Node | None = None
         self.steps: Generator[None, None, None] | None = None
         # The first rolling restart upgrades the nodes to this program.
-        self.upgrade: Path | None = None
+        self.upgrade = upgrade
         self.others = self.random.sample(self.nodes, len(self.nodes) - 1)
 
     def begin(self, share_of_run: float) -> None:
