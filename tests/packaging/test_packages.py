@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import kafka
 import pytest
 from installed_root import run_in_new_root
 
@@ -24,6 +25,11 @@ ROUND_TRIP = """
 chronik topic create orders
 echo hello | kcat -b localhost:9092 -P -t orders -X acks=all
 test "$(kcat -b localhost:9092 -C -t orders -e)" = hello
+"""
+PYTHON_ROUND_TRIP = """
+from kafka import KafkaConsumer, KafkaProducer
+KafkaProducer(acks="all").send("orders", b"hello").get(60)
+assert next(KafkaConsumer("orders", auto_offset_reset="earliest", consumer_timeout_ms=60000)).value == b"hello"
 """
 COMPLETE = """
 COMP_WORDS=(chronik topic describe ord) COMP_CWORD=3 COMP_TYPE=9
@@ -109,17 +115,19 @@ def test_git_install_gives_both_programs_and_names_the_commit(tmp_path: Path) ->
     prefix, target = tmp_path / "prefix", CACHE / "target-install"
     # Cargo assumes that the files of a Git checkout never change, so it would reuse the crates of another commit.
     for crate in (ROOT / "crates").iterdir():
-        for fingerprint in target.glob(f"debug/.fingerprint/{crate.name}-{'?' * 16}"):
+        for fingerprint in target.glob(f"release/.fingerprint/{crate.name}-{'?' * 16}"):
             shutil.rmtree(fingerprint)
     install = [os.environ.get("CARGO", "cargo"), "install", "--locked", "--git", ROOT.as_uri(), "chronik-server"]
-    options = ["--rev", commit, "--debug", "--root", str(prefix), "--target-dir", str(target)]
+    options = ["--rev", commit, "--root", str(prefix), "--target-dir", str(target)]
     subprocess.run(install + options, cwd=ROOT, check=True)
-    script = f"""
+    shutil.copytree(Path(kafka.__file__).parent, prefix / "kafka")
+    (prefix / "round_trip.py").write_text(PYTHON_ROUND_TRIP)
+    script = """
         PATH=/packages/bin:$PATH
         cd /tmp
         chronik-server >&2 &
         chronik status --wait 5m >&2
-        {{ {ROUND_TRIP} }} >&2
+        python3 /packages/round_trip.py >&2
         chronik-server --version
         chronik --version
     """

@@ -54,6 +54,10 @@ class Project:
         command: list[str | Path] = [self.bin / "python", "-m", "pip", "install", *arguments]
         return subprocess.run(command, env=inherited | variables, capture_output=True, text=True, check=False)
 
+    def install_test_tools(self) -> None:
+        done = self.install("--constraint", ROOT / "tests/requirements.txt", "pytest", "kafka-python")
+        assert done.returncode == 0, done
+
     def run(self, *command: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
         environment = self.environment | variables
         return subprocess.run(command, cwd=self.home, env=environment, capture_output=True, text=True, check=False)
@@ -79,8 +83,7 @@ def project(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Project:
     project = Project(tmp_path_factory.mktemp("project"))
     done = project.install("--no-index", wheel, PATH=str(project.bin))
     assert done.returncode == 0, done
-    done = project.install("--constraint", ROOT / "tests/requirements.txt", "pytest", "kafka-python")
-    assert done.returncode == 0, done
+    project.install_test_tools()
     return project
 
 
@@ -178,3 +181,7 @@ def test_git_install_compiles_the_server(tmp_path: Path) -> None:
     done = project.install("--no-cache-dir", git_url(), CARGO_TARGET_DIR=str(CACHE / "target-wheel"))
     assert done.returncode == 0, done
     project.assert_serves()
+    project.install_test_tools()
+    shutil.copytree(ROOT / "examples/orders", project.home / "orders")
+    done = project.run("pytest", "orders")
+    assert done.returncode == 0 and "3 passed" in done.stdout, done
