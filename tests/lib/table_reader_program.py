@@ -72,7 +72,7 @@ def database(endpoint: str | None, region: str, key: str, secret: str) -> Any:
         (path,) = Path(sysconfig.get_path("platlib"), f"duckdb_extension_{name}").rglob("*.duckdb_extension")
         connection.execute(f"LOAD {quoted(str(path))}")
     # The cache would hide a deleted file.
-    connection.execute("SET enable_external_file_cache = false; SET enable_progress_bar = false")
+    connection.execute("SET enable_external_file_cache = false")
     if endpoint:
         connection.execute(
             f"CREATE SECRET (TYPE s3, ENDPOINT {quoted(endpoint.removeprefix('http://'))}, REGION {quoted(region)}, "
@@ -85,8 +85,9 @@ def database(endpoint: str | None, region: str, key: str, secret: str) -> Any:
 
 def sql(source: Fields, query: str, parameters: list[Any] | None = None, snapshot: int | None = None) -> list[Any]:
     names = ("s3.endpoint", "client.region", "s3.access-key-id", "s3.secret-access-key")
-    connection = database(*map(source["properties"].get, names))
-    connection.execute("DETACH DATABASE IF EXISTS c")
+    # After a DETACH, the same connection may send the next catalog's requests to the previous one's server.
+    connection = database(*map(source["properties"].get, names)).cursor()
+    connection.execute("SET enable_progress_bar = false; DETACH DATABASE IF EXISTS c")
     if source["catalog"]:
         options = f"TOKEN {quoted(source['token'])}" if source["token"] else "AUTHORIZATION_TYPE 'none'"
         if source["login"]:
