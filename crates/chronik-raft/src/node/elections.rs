@@ -75,7 +75,12 @@ impl RaftNode {
         }
         if self.in_flight.is_none() || self.is_leader() {
             self.stagger_election();
+            // Until a cluster has an id, its voters write on their Raft threads, and are silent meanwhile. If the leader
+            // stepped down for that, the next term would begin with the same write.
+            let is_forming = self.writer.is_some() && self.cluster_id().is_none();
+            self.raw.raft.check_quorum = !is_forming;
             self.raw.tick();
+            self.raw.raft.check_quorum = true;
         } else if self.leader().is_some() {
             // An election needs the disk, so none starts or times out during a write. The leader's silence still counts.
             self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_add(1);

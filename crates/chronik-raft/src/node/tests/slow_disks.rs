@@ -144,6 +144,26 @@ fn election_ends_however_long_the_votes_take_to_sync() {
 }
 
 #[test]
+fn leader_outlasts_the_silence_of_voters_only_until_the_cluster_has_an_id() {
+    let mut cluster = Cluster::new();
+    for at in 0..3 {
+        cluster.node_mut(at).write_in_background(Box::new(|| {}));
+    }
+    let responses = vec![MessageKind::AppendResponse, MessageKind::HeartbeatResponse];
+    cluster.lost_kinds.clone_from(&responses);
+    cluster.pass_ms(10_000);
+    assert_eq!((cluster.leaders(), cluster.terms()), (vec![0], vec![1, 1, 1]));
+
+    cluster.heal();
+    cluster.submit(0, CommandBatch::new(vec![SetClusterId::new("one").into()]));
+    cluster.pass_ms(500);
+    assert!((0..3).all(|at| cluster.node(at).cluster_id().is_some()));
+    cluster.lost_kinds = responses;
+    cluster.pass_ms(1_000);
+    assert!(!cluster.node(0).is_leader());
+}
+
+#[test]
 fn retried_proposal_succeeds_although_each_commit_outlasts_the_timeout() {
     let mut cluster = cluster_with_stalled(&[0, 1, 2]);
     let outcomes = [1, 2].map(|number| {
