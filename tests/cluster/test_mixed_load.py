@@ -41,6 +41,8 @@ pytestmark = [
     pytest.mark.suite("cluster-mixed-load"),
     pytest.mark.full,
     pytest.mark.heavy,
+    # Beside other tests, a healthy node can wait so long for a core that it loses its lease.
+    pytest.mark.last,
     pytest.mark.chronik_only,
     pytest.mark.failure_detection,
 ]
