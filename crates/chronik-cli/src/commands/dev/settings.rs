@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::Failure;
 
 /// The differences from a node's own defaults, with their effects.
-const DEFAULTS: [(&str, &str, &str); 9] = [
+const DEFAULTS: [(&str, &str, &str); 8] = [
     ("group.initial.rebalance.delay.ms", "0", "a new group does not wait for more members"),
     ("group.streams.initial.rebalance.delay.ms", "0", "nor does a new streams group"),
     ("group.disconnected.member.timeout.ms", "1000", "a killed consumer is removed; -1 turns this off"),
@@ -16,7 +16,6 @@ const DEFAULTS: [(&str, &str, &str); 9] = [
     ("transaction.state.log.num.partitions", "3", ""),
     ("share.coordinator.state.topic.num.partitions", "3", ""),
     (RETENTION, "-1", "records with old timestamps are kept"),
-    ("controller.quorum.election.timeout.ms", "200", "elections are quick"),
     ("console", "write", "the console can change the cluster"),
 ];
 
