@@ -416,13 +416,22 @@ def test_doctor_reports_when_a_node_went_offline(binary: Path) -> None:
         eventually("doctor shows the time", is_dated)
 
 
-def test_settings_are_read_from_another_node_if_the_first_has_just_failed(binary: Path) -> None:
-    """Metadata responses still list the node."""
-    with Cluster(binary) as cluster:
+def test_settings_are_read_from_another_node_if_the_first_hangs(binary: Path) -> None:
+    """Metadata responses list the node until its session ends."""
+    settings = {
+        "CHRONIK_BROKER_SESSION_TIMEOUT_MS": "600000",
+        "CHRONIK_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "CHRONIK_SUPER_USERS": "User:ANONYMOUS",
+        "CHRONIK_CLUSTER_SECRET": "s" * 32,
+        "CHRONIK_SECURITY": "off",
+    }
+    with Cluster(binary, settings=settings) as cluster:
         cluster.start()
-        tool = Tool(binary, cluster.nodes[1].bootstrap)
-        cluster.nodes[0].kill()
-        assert "log.retention.ms" in tool.text("config", "get", "log.retention.ms", "--timeout=3s")
+        tool = Tool(binary, cluster.nodes[2].bootstrap)
+        cluster.nodes[0].pause()
+        assert "log.retention.ms" in tool.text("config", "get", "log.retention.ms", *LONG_TIMEOUTS)
+        review = tool.run("acl", "create", "--deny-principal=ANONYMOUS", "--topic=orders", "--dry-run", *LONG_TIMEOUTS)
+        assert b"is a super user" in review.stderr, review
 
 
 @pytest.mark.failure_detection

@@ -95,7 +95,7 @@ pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error,
 pub use overview::{NodeState, NodeSummary, Overview};
 pub use permissions::{require_visible_group, topic_operations};
 pub use position::{Position, Resolved, Selection};
-pub use probe::{Operations, cluster_operations, responding_node};
+pub use probe::{Operations, cluster_operations, responding_nodes};
 pub use reassignments::{
     Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments,
     validate_cancellations, validate_reassignments,

@@ -116,10 +116,10 @@ pub(crate) fn is_chronik(client: &Client, deadline: Deadline) -> Result<bool, Ad
     Ok(features.iter().any(|feature| feature.name.starts_with("chronik.")))
 }
 
-/// Returns the first node that responds. The client also lists nodes that have just stopped.
-pub fn responding_node(client: &Client, deadline: Deadline) -> Option<i32> {
-    let mut responses = probe(client, client.nodes().into_iter().map(|node| node.id), deadline);
-    responses.find(|(_, response)| response.is_ok()).map(|(node, _)| node)
+/// Returns the nodes that respond, in the order of their ids. The client also lists nodes that have just stopped.
+pub fn responding_nodes(client: &Client, deadline: Deadline) -> impl Iterator<Item = i32> {
+    let responses = probe(client, client.nodes().into_iter().map(|node| node.id), deadline);
+    responses.filter_map(|(node, response)| response.is_ok().then_some(node))
 }
 
 /// Sends each node a request that needs no authorization. A node that fails maps to its error message.

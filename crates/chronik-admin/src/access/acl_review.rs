@@ -10,7 +10,7 @@ use super::group_acls::{group_acl_warning, names_group, why_no_groups};
 use super::{AclBinding, list_acls};
 use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::error::AdminError;
-use crate::probe::{cluster_operations, is_chronik, responding_node};
+use crate::probe::{cluster_operations, is_chronik, responding_nodes};
 use crate::text::shell_quote;
 
 /// The principal with which the import of a Kafka volume keeps a resource closed. It matches no client on purpose.
@@ -52,7 +52,7 @@ impl SuperUsers {
 fn super_user_warnings(client: &Client, deadline: Deadline) -> BTreeMap<String, String> {
     // A denied request would be written to the audit log.
     let may_ask = cluster_operations(client, deadline).unwrap_or_default().may_describe_configs();
-    let Some(node) = may_ask.then(|| responding_node(client, deadline)).flatten() else {
+    let Some(node) = may_ask.then(|| responding_nodes(client, deadline).next()).flatten() else {
         return BTreeMap::new();
     };
     let described =

@@ -5,10 +5,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use chronik_client::{Ask as _, CONNECT_MAX, Client, ClientError, Deadline};
-use chronik_protocol::messages::{ApiVersionsRequest, SchemaRegistryRequest, SchemaRegistryResponse};
+use chronik_protocol::messages::{SchemaRegistryRequest, SchemaRegistryResponse};
 
 use super::error::RegistryError;
 use crate::error::{reason, to_error};
+use crate::probe::responding_nodes;
 
 /// Sends requests to a registry.
 pub trait Transport: fmt::Debug + Send + Sync {
@@ -41,10 +42,7 @@ impl Cluster {
 
     /// Asks all nodes at once, so that one that hangs delays the result only briefly.
     fn find_node(&self, deadline: Deadline) -> Option<i32> {
-        let requests = self.client.nodes().into_iter().map(|node| (node.id, ApiVersionsRequest::default()));
-        let responses = self.client.each(requests.collect(), deadline.at_most(CONNECT_MAX));
-        let mut responsive = responses.into_iter().filter(|(_, response)| response.is_ok()).map(|(id, _)| id);
-        responsive
+        responding_nodes(&self.client, deadline.at_most(CONNECT_MAX))
             .find(|id| matches!(self.client.version_at::<SchemaRegistryRequest>(*id, deadline), Ok(Some(_))))
     }
 

@@ -2,7 +2,7 @@
 
 use chronik_admin::{
     AdminError, Config, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs, member_nodes,
-    responding_node, review_configs,
+    responding_nodes, review_configs,
 };
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -163,7 +163,7 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
     let mut resource = get.target.resource(session)?;
     if resource == Resource::AllNodes {
         // Describe one node: it reports the cluster-wide values as well as its own static configuration.
-        let first = session.execute(|client, deadline| Ok(responding_node(client, deadline)))?;
+        let first = session.execute(|client, deadline| Ok(responding_nodes(client, deadline).next()))?;
         resource = first.map_or(resource, Resource::Node);
     }
     let mut configs = configs(session, &resource, &get.names)?;
