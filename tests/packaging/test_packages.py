@@ -127,6 +127,7 @@ def test_git_install_gives_both_programs_and_names_the_commit(tmp_path: Path) ->
         cd /tmp
         chronik-server >&2 &
         chronik status --wait 5m >&2
+        chronik topic create orders >&2
         python3 /packages/round_trip.py >&2
         chronik-server --version
         chronik --version
