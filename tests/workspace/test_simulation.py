@@ -26,18 +26,19 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
     [
         # This takes three CPU minutes, and may get less than a fifth of a core beside other suites.
         pytest.param("cluster", 100, 5000, id="mixed", marks=pytest.mark.timeout(3600)),
-        pytest.param("cluster --shares --transactions", 6, 300, id="shares"),
-        pytest.param("cluster --restore", 6, 300, id="remote"),
-        pytest.param("cluster --link", 6, 300, id="link"),
-        pytest.param("cluster --registry", 6, 300, id="registry"),
-        pytest.param("cluster --tables", 10, 1000, id="tables"),
-        pytest.param("cluster --old --transactions", 6, 300, id="old"),
-        pytest.param("cluster --missing-files", 6, 300, id="missing-files"),
-        pytest.param("cluster --power-cuts", 6, 300, id="power-cuts"),
-        pytest.param("cluster --slow-disks", 6, 300, id="slow-disks"),
-        pytest.param("cluster --pipelining", 4, 300, id="pipelining"),
-        pytest.param("cluster --sessions", 6, 300, id="sessions"),
-        pytest.param("cluster --new-addresses --cancels", 10, 300, id="moves", marks=pytest.mark.long),
+        # A release needs as many seeds with pairs of flags.
+        pytest.param("cluster --shares --transactions", 6, 400, id="shares"),
+        pytest.param("cluster --restore --undelete", 6, 400, id="remote"),
+        pytest.param("cluster --link --consumer-protocol", 6, 400, id="link"),
+        pytest.param("cluster --registry --mistakes", 6, 400, id="registry"),
+        pytest.param("cluster --tables --transactions", 10, 600, id="tables"),
+        pytest.param("cluster --old --transactions", 6, 400, id="old"),
+        pytest.param("cluster --missing-files --disks", 6, 400, id="missing-files"),
+        pytest.param("cluster --power-cuts --compacted", 6, 400, id="power-cuts"),
+        pytest.param("cluster --slow-disks --streams", 6, 400, id="slow-disks"),
+        pytest.param("cluster --pipelining --partial-failures", 4, 400, id="pipelining"),
+        pytest.param("cluster --sessions --tables", 6, 400, id="sessions"),
+        pytest.param("cluster --new-addresses --cancels", 10, 400, id="moves", marks=pytest.mark.long),
         *(
             pytest.param(name, 100, 10000, id=f"{name}-alone", marks=pytest.mark.long)
             for name in ("identity", "groups", "consumer-groups", "transactions")
