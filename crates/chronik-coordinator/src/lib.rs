@@ -50,10 +50,10 @@ mod share_state;
 mod transactions;
 
 pub use group::{
-    Catalog, CopiedOffset, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides, GroupStats, GroupType,
-    InternalTopic, RebalanceCounts, ReplayError, ResolvedRegex, Response, SharedCatalog, StateChange,
-    StateChangeId, StreamsOverrides, StreamsStatus, Topics, offset_fetch_error, offset_fetch_groups,
-    offset_fetch_response,
+    Catalog, CopiedOffset, FirstGroups, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides,
+    GroupStats, GroupType, InternalTopic, RebalanceCounts, ReplayError, ResolvedRegex, Response,
+    SharedCatalog, StateChange, StateChangeId, StreamsOverrides, StreamsStatus, Topics, offset_fetch_error,
+    offset_fetch_groups, offset_fetch_response,
 };
 pub use partition::partition_for;
 pub use runtime::{

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_coordinator::{
-    Effects, GroupConfig, GroupCoordinator, GroupStats, RebalanceCounts, RequestContext as GroupContext,
+    Effects, FirstGroups, GroupConfig, GroupCoordinator, RebalanceCounts, RequestContext as GroupContext,
     RequestId, Response, SharedCatalog, Topics,
 };
 use chronik_log::AppendOrigin;
@@ -288,11 +288,14 @@ impl Groups {
         &self.partitions.cluster.config.rebalances
     }
 
-    /// Returns statistics of this broker's groups, ordered by shard and then by group id. Does not create missing
-    /// shards.
-    pub fn stats(&self) -> Vec<GroupStats> {
+    /// Returns statistics of this broker's first groups, as in [`FirstGroups::new`]. Does not create missing shards.
+    pub fn stats(&self, count_max: usize, id_bytes_max: usize) -> FirstGroups {
         let now = self.partitions.cluster.clock.now();
-        self.shards.all().iter().flat_map(|shard| shard.read(now, GroupCoordinator::group_stats)).collect()
+        let mut first = FirstGroups::new(count_max, id_bytes_max);
+        for shard in self.shards.all() {
+            shard.read(now, |coordinator| coordinator.add_group_stats(&mut first));
+        }
+        first
     }
 
     /// Returns this broker's share groups, each with its member count.

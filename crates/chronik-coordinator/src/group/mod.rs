@@ -42,7 +42,7 @@ pub(crate) use records::encode;
 pub(crate) use records::tests::golden;
 pub use response::Response;
 pub use share::state_changes::{StateChange, StateChangeId};
-pub use stats::GroupStats;
+pub use stats::{FirstGroups, GroupStats};
 pub use streams::config::StreamsOverrides;
 pub use streams::internal_topics::InternalTopic;
 pub use streams::response::StatusCode as StreamsStatus;

@@ -1,6 +1,6 @@
 //! `DescribeGroups`, `ListGroups` and `DeleteGroups`.
 
-use chronik_coordinator::Coordinator as _;
+use chronik_coordinator::{Coordinator as _, FirstGroups};
 use chronik_types::ErrorCode;
 
 use crate::common::{Commit, Harness, Join, SUBSCRIBED_TO_T0};
@@ -150,12 +150,29 @@ fn stats_report_members_and_offsets() {
     let mut harness = Harness::new();
     harness.stable_group("a", 2);
     harness.commit(&Commit { group: "b", ..Commit::default() });
-    let actual = harness.coordinator.group_stats();
-    let groups: Vec<_> = actual
-        .iter()
+    let mut first = FirstGroups::new(10, 10);
+    harness.coordinator.add_group_stats(&mut first);
+    let groups: Vec<_> = first
+        .groups
+        .values()
         .map(|group| (&*group.group_id, group.state, group.member_count, group.offsets.len()))
         .collect();
     assert_eq!(groups, [("a", "Stable", 2, 0), ("b", "Empty", 0, 1)]);
     drop(harness.coordinator.unload());
-    assert!(harness.coordinator.group_stats().is_empty());
+    harness.coordinator.add_group_stats(&mut first);
+    assert_eq!(first.total_count, 2);
+}
+
+#[test]
+fn stats_keep_the_first_groups_of_all_shards_and_count_the_others() {
+    let mut first = FirstGroups::new(3, 1);
+    for groups in [["b", "d", "e", "f"], ["a", "aa", "c", "g"]] {
+        let mut harness = Harness::new();
+        for group in groups {
+            harness.commit(&Commit { group, ..Commit::default() });
+        }
+        harness.coordinator.add_group_stats(&mut first);
+    }
+    let ids: Vec<&str> = first.groups.keys().map(|id| &**id).collect();
+    assert_eq!((ids, first.total_count), (vec!["a", "b", "c"], 8));
 }

@@ -54,11 +54,12 @@ struct Sources<'a> {
     remote: &'a RemoteBounds,
 }
 
-/// The partitions that have no replica on this node, in topics that this node's groups consume.
+/// The partitions that have no replica on this node, in topics that the reported groups consume.
 pub(super) fn remote_partitions(node: &NodeSources, limits: &SeriesLimits) -> BTreeSet<TopicPartition> {
     let image = node.metadata.image();
     let own = node.broker.cluster.node_id();
-    let offsets = node.broker.groups.stats().into_iter().flat_map(|group| group.offsets);
+    let first = node.broker.groups.stats(limits.groups_max, limits.label_bytes_max);
+    let offsets = first.groups.into_values().flat_map(|group| group.offsets);
     let topics: BTreeSet<Arc<str>> = offsets.map(|(topic, _, _)| topic).collect();
     let mut found = BTreeSet::new();
     for topic in topics.iter().filter_map(|name| image.topic(name)) {
@@ -135,16 +136,12 @@ pub(super) fn collect(
 }
 
 fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> Rows {
-    let mut stats = sources.node.broker.groups.stats();
-    let all_count = stats.len();
-    stats.retain(|group| group.group_id.len() <= limits.label_bytes_max);
-    stats.sort_by(|one, other| one.group_id.cmp(&other.group_id));
-    stats.truncate(limits.groups_max);
-    omitted.add("group", all_count - stats.len());
+    let first = sources.node.broker.groups.stats(limits.groups_max, limits.label_bytes_max);
+    omitted.add("group", first.total_count - first.groups.len());
 
     let mut rows = Rows::default();
     let (mut offset_count, mut unknown_count) = (0, 0);
-    for group in stats {
+    for group in first.groups.into_values() {
         offset_count += group.offsets.len();
         for committed in group.offsets.chunk_by(|(one, ..), (other, ..)| one == other) {
             let (uncommitted, unknown) = sources.uncommitted(&group.group_id, committed);
