@@ -37,6 +37,8 @@ pub(crate) enum PortError {
     NoPort(i32),
     #[error("the HTTP port of node {node} is closed, or accepts only local connections: {error}")]
     Unreachable { node: i32, error: ClientError },
+    #[error("the HTTP port of node {node} accepts connections, but {error}; check the node's load")]
+    Slow { node: i32, error: ClientError },
     /// Nodes behind translated ports may advertise one host, and all have the same HTTP port inside.
     #[error(
         "the HTTP port of node {node} is unknown from here, because node {other} also has the address {address}; run \
@@ -45,6 +47,15 @@ pub(crate) enum PortError {
     Ambiguous { node: i32, other: i32, address: Address },
     #[error("cannot start a thread for the HTTP request")]
     NoThread,
+}
+
+impl PortError {
+    fn of_request(node: i32, error: ClientError) -> Self {
+        match error {
+            ClientError::Timeout { .. } => Self::Slow { node, error },
+            _ => Self::Unreachable { node, error },
+        }
+    }
 }
 
 /// Looks up a config of each node. The value is `None` if the node does not know the config.
@@ -136,7 +147,7 @@ pub(crate) fn get_from_others(
         let (sender, path, client) = (sender.clone(), path.to_owned(), client.clone());
         let get = move || {
             let response = http_get(&address, &path, client.security(), deadline)
-                .map_err(|error| PortError::Unreachable { node, error });
+                .map_err(|error| PortError::of_request(node, error));
             // The receiver may be gone.
             drop(sender.send((node, response)));
         };
@@ -199,5 +210,25 @@ fn parse<T: DeserializeOwned>(node: i32, subject: &str, response: &HttpAnswer) -
             let reason = reason.map_or_else(|| format!("HTTP status {status}"), str::to_owned);
             Err(format!("node {node} does not list its {subject}: {}", reason.trim_end_matches('.')))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    use chronik_client::Security;
+
+    use super::*;
+
+    #[test]
+    fn port_that_does_not_respond_is_not_called_closed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = Address { host: "127.0.0.1".to_owned(), port: listener.local_addr().unwrap().port() };
+        let deadline = Deadline::after(Duration::from_secs(2));
+        let error = http_get(&address, "/metrics", &Security::default(), deadline).unwrap_err();
+        let message = PortError::of_request(1, error).to_string();
+        assert!(message.starts_with("the HTTP port of node 1 accepts connections, but "), "{message}");
     }
 }
