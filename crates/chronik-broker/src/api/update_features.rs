@@ -103,7 +103,10 @@ fn plan(
 ) -> Result<Vec<Command>, ApiError> {
     let mut commands = Vec::new();
     let is_for_release = request.feature_updates.iter().any(|update| update.feature == METADATA_VERSION.name);
-    for update in &request.feature_updates {
+    // As in Kafka, the order of the request does not decide which of several errors is reported.
+    let mut updates: Vec<&FeatureUpdateKey> = request.feature_updates.iter().collect();
+    updates.sort_by(|one, other| one.feature.cmp(&other.feature));
+    for update in updates {
         // `upgrade --release-version` names the levels of that release. Chronik may have begun above them.
         let is_reached = |feature: &SupportedFeature| {
             feature.name == update.feature
