@@ -218,23 +218,21 @@ def large_requests(size: int) -> Iterator[tuple[str, int, int, bytes]]:
 
 def test_large_requests_of_other_apis_close_their_connection(binary: Path, is_long: bool) -> None:
     size = 30 * MB if is_long else 2 * MB
-    with single_node(binary, {} if is_long else {"CHRONIK_MAX_REQUEST_MEMORY_BYTES": str(8 * MB)}) as node:
-        with wire.Connection(node.bootstrap) as connection:
+    settings = {} if is_long else {"CHRONIK_MAX_REQUEST_MEMORY_BYTES": str(8 * MB)}
+    for name, key, version, body in large_requests(size):
+        # On one node, the peak would depend on how many threads have read a frame, because each may keep its memory.
+        with single_node(binary, settings) as node, wire.Connection(node.bootstrap) as connection:
             wire.new_topic(connection, "t")
             await_coordinators(connection)
-        before_mb = memory_mb(node)
-        for name, key, version, body in large_requests(size):
-            with wire.Connection(node.bootstrap) as connection:
-                # The first request of a connection must be small.
-                connection.request(wire.API_VERSIONS, 0, b"")
-                try:
-                    connection.request(key, version, body)
-                except wire.Closed:
-                    await_line(node, f"its {name} request is too large")
-                else:
-                    raise AssertionError(f"{name} was served, with a peak memory of {memory_mb(node)} MB")
-        print(f"# peak memory: {before_mb} MB before, {memory_mb(node)} MB after", flush=True)
-        expect("peak memory grows by less than 100 MB", memory_mb(node) - before_mb < 100, True)
+            before_mb = memory_mb(node)
+            try:
+                connection.request(key, version, body)
+            except wire.Closed:
+                await_line(node, f"its {name} request is too large")
+            else:
+                raise AssertionError(f"{name} was served, with a peak memory of {memory_mb(node)} MB")
+            print(f"# {name}: peak memory {before_mb} MB before, {memory_mb(node)} MB after", flush=True)
+            expect(f"peak memory grows by less than 70 MB for {name}", memory_mb(node) - before_mb < 70, True)
 
 
 # --- state that clients create
