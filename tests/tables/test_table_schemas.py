@@ -150,6 +150,8 @@ def test_protobuf_fields_match_by_number_and_timestamps_keep_their_instants(
     new = register("string title = 1; int64 count = 2; bool paid = 10;", "int32 size = 2;")
     early = message((1, -1), (2, 999_999_000))
     table.send([new + message((2, 2**40), (6, early), (7, message((2, 3)))), old + full, new])
+    # The first row gets the defaults of the new fields when its file is rewritten.
+    table.await_merge()
 
     stored = {"sku": "s", "size": 0}
     first: Row = {"title": "a", "count": -5, "small": 2**32 - 1, "large": Decimal(2**64 - 1), "kind": "GIFT", "rank": 0}
