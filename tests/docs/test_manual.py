@@ -161,7 +161,11 @@ def test_inline_commands_run(environment: dict[str, str]) -> None:
 @pytest.mark.namespaces
 def test_page_runs_as_shown(environment: dict[str, str], is_long: bool, page: str) -> None:
     # A page with only slow blocks gets here without --long if it was selected by name.
-    run_steps(steps_of(runnable_blocks(page, is_long) or runnable_blocks(page, is_long=True)), environment)
+    steps = steps_of(runnable_blocks(page, is_long) or runnable_blocks(page, is_long=True))
+    if any("from_checkout" in command for _, command, _ in steps):
+        # A first build may take longer than a page, and need the network.
+        subprocess.run(["cargo", "build", "--locked", "--bin", "chronik-server"], cwd=ROOT, check=True)
+    run_steps(steps, environment)
 
 
 @pytest.mark.namespaces
