@@ -51,9 +51,10 @@ pub(crate) enum PortError {
 
 impl PortError {
     fn of_request(node: i32, error: ClientError) -> Self {
-        match error {
-            ClientError::Timeout { .. } => Self::Slow { node, error },
-            _ => Self::Unreachable { node, error },
+        if matches!(error, ClientError::Timeout { .. }) {
+            Self::Slow { node, error }
+        } else {
+            Self::Unreachable { node, error }
         }
     }
 }
