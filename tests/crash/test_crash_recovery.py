@@ -56,6 +56,7 @@ class Writer(threading.Thread):
         self.topic = topic
         self.rng = random.Random(seed)
         self.stopping = threading.Event()
+        self.is_paused = False
         self.number = 0
         self.producer = Producer(
             {
@@ -80,6 +81,9 @@ class Writer(threading.Thread):
 
     def run(self) -> None:
         while not self.stopping.is_set():
+            if self.is_paused:
+                self.producer.poll(0.02)
+                continue
             size_bytes = self.rng.choice([10, 100, 1000, 3000])
             payload = self.rng.randbytes(size_bytes)
             value = f"{self.name}:{self.number}:".encode() + payload
@@ -224,7 +228,12 @@ def crash_rounds(daemon: Daemon, rounds: int, seed: int, cleanup: contextlib.Exi
         ready_s = time.monotonic() - started
         if number % FULL_READ_EVERY == 0:
             log = empty_log()
+        # A check takes time in proportion to the history, so writing meanwhile would make that grow exponentially.
+        for writer in long_lived:
+            writer.is_paused = True
         violations = compare(daemon, history, log)
+        for writer in long_lived:
+            writer.is_paused = False
         read_count = sum(map(len, log.values()))
         print(
             f"round {number}: ready after {ready_s:.2f} s, {len(history.acknowledged)} acknowledged, "
