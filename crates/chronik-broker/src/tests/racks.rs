@@ -283,15 +283,29 @@ fn a_session_repeats_the_preferred_replica_in_every_response() {
 fn a_follower_serves_its_rack_up_to_its_high_watermark() {
     let fixture = following();
     assert_eq!(fetch_now(&fixture, "a", 0), (ErrorCode::None, -1, size(2)));
-    for rack in ["b", "c"] {
-        assert_eq!(fetch_now(&fixture, rack, 0), REDIRECT_TO_LEADER, "rack {rack}");
+    for rack in ["b", "c", ""] {
+        assert_eq!(fetch_now(&fixture, rack, 0), REDIRECT_TO_LEADER, "rack {rack:?}");
     }
-    assert_eq!(fetch_now(&fixture, "", 0), (ErrorCode::NotLeaderOrFollower, -1, 0));
     let partition =
         only_partition(fixture.call(VERSION, &FetchRequest { isolation_level: 1, ..request("a", 1, 0) }));
     assert_eq!(fetch_result(&partition), (ErrorCode::None, -1, size(1)));
     assert_eq!((partition.high_watermark, partition.last_stable_offset), (2, 2));
     assert_eq!(partition.aborted_transactions, Some(Vec::new()), "an empty list, as from the leader");
+}
+
+#[test]
+fn a_follower_redirects_a_consumer_that_new_metadata_would_not_move() {
+    let fixture = following();
+    let fetch = |version, replica_id, leader_epoch| {
+        let mut request = FetchRequest { replica_id, ..request("", 0, 0) };
+        request.topics[0].partitions[0].current_leader_epoch = leader_epoch;
+        fetch_result(&only_partition(fixture.call(version, &request)))
+    };
+    assert_eq!(fetch(11, -1, 1), REDIRECT_TO_LEADER, "the current leader epoch");
+    assert_eq!(fetch(11, -1, -1), REDIRECT_TO_LEADER, "librdkafka before 2.1 sends no epoch");
+    assert_eq!(fetch(11, -1, 0), (ErrorCode::FencedLeaderEpoch, -1, 0), "stale metadata");
+    assert_eq!(fetch(10, -1, 1), (ErrorCode::NotLeaderOrFollower, -1, 0), "a version without the field");
+    assert_eq!(fetch(11, 3, 1), (ErrorCode::NotLeaderOrFollower, -1, 0), "another follower");
 }
 
 #[test]

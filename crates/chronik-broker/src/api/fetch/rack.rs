@@ -11,8 +11,10 @@
 //! A demoted, unstable or degraded node counts as being in no rack, because clients may not reach it.
 //!
 //! Both errors name the leader as the preferred read replica, because some clients stay on the follower otherwise. From
-//! version 11, Kafka's followers serve every consumer, even if they are out of sync. Chronik assumes that a consumer
-//! with another rack, or none, has stale metadata, and returns the current leader.
+//! version 11, Kafka's followers serve every consumer, even if they are out of sync. Chronik's send a consumer with
+//! another rack, or none, to the leader in the same way. The error alone is not enough: if the leader moves away and
+//! back, librdkafka can know the right leader and yet keep fetching from the other replica
+//! (<https://github.com/confluentinc/librdkafka/pull/5593>).
 
 use chronik_metadata::Standing;
 use chronik_protocol::messages::FetchRequest;

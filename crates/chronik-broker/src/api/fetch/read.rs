@@ -58,7 +58,7 @@ impl FetchLimits {
     }
 
     /// Returns whether this fetch is from a client, and not from another broker.
-    fn is_client(&self) -> bool {
+    pub(super) fn is_client(&self) -> bool {
         self.replica.is_none() && !self.any_replica
     }
 

@@ -131,9 +131,15 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
             partition_response.current_leader = hint(error);
             let is_sent_back =
                 matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable);
-            if is_sent_back && plan.limits.rack != Rack::Unnamed {
-                let leader = hint(ErrorCode::NotLeaderOrFollower).map(|leader| leader.leader_id);
-                partition_response.preferred_read_replica = leader.unwrap_or(NO_REPLICA);
+            if is_sent_back
+                && plan.limits.is_client()
+                && let Some(leader) = hint(ErrorCode::NotLeaderOrFollower)
+            {
+                // A consumer with an older leader epoch moves once it has new metadata, unless it follows a rack.
+                let is_stale = (0..leader.leader_epoch.get()).contains(&target.fetch.current_leader_epoch);
+                if !is_stale || plan.limits.rack != Rack::Unnamed {
+                    partition_response.preferred_read_replica = leader.leader_id;
+                }
             }
         }
         match topics.last_mut() {
