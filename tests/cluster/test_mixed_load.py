@@ -227,18 +227,29 @@ class Run:
             expect(f"the {client.name} is still running", client.thread.is_alive(), False)
         self.check_errors()
 
+    def await_read(self, members: list[Member], producer: Producer) -> None:
+        """Wait until a group has read every record that was acknowledged to a producer."""
+        unread = dict(producer.acknowledged)
+
+        def has_read() -> bool:
+            nonlocal unread
+            self.check_errors()
+            unread = {at: number for at, number in unread.items() if all(m.seen.get(at) != number for m in members)}
+            return not unread
+
+        try:
+            eventually(f"the records of the {producer.name} are read", has_read, STEP_TIMEOUT_S)
+        except AssertionError as error:
+            partitions = {(topic, index) for topic, index, _ in unread}
+            error.add_note(f"{len(unread)} records of {len(partitions)} partitions are unread: {sorted(unread)[:20]}")
+            error.add_note("\n".join(member.describe() for member in members))
+            raise
+
     def verify(self) -> None:
         """Compare the stored and the consumed records with the acknowledged ones."""
         self.stop(self.writers)
         self.lagging.pause_s = 0.0
-
-        def has_read(members: list[Member], producer: Producer) -> bool:
-            acknowledged = producer.acknowledged.items()
-            return all(any(member.seen.get(at) == number for member in members) for at, number in acknowledged)
-
-        eventually("the group has read everything", partial(has_read, self.members, self.wide), STEP_TIMEOUT_S)
-        eventually("the lagging consumer has caught up", partial(has_read, [self.lagging], self.bursts), STEP_TIMEOUT_S)
-        self.stop(self.clients)
+        # The logs are checked first, so that a lost record is not reported as an unread one.
         for producer in (self.wide, self.steady, self.bursts):
             stored = read_to_end(self.cluster.bootstrap, producer.partitions)
             expect(f"records of the {producer.name}", len(producer.acknowledged), producer.sent_count)
@@ -246,6 +257,9 @@ class Run:
             expect(f"lost records of the {producer.name}", sorted(lost)[:5], [])
             if producer.is_idempotent:
                 expect(f"stored records of the {producer.name}", len(stored), producer.sent_count)
+        self.await_read(self.members, self.wide)
+        self.await_read([self.lagging], self.bursts)
+        self.stop(self.clients)
         ledger = [(LEDGER, index) for index in range(LEDGER_PARTITIONS)]
         wanted = dict.fromkeys(self.transactor.committed, RECORDS_PER_TRANSACTION)
 
