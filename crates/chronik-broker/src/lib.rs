@@ -62,7 +62,6 @@ pub use audit::{AuditLog, DETAIL_EVENT, Login, LoginOutcome, RecentLines};
 pub use authentication::{ConsoleSession, KerberosAcceptor, SessionSource, TokenCheck, TokenChecked};
 pub use authorization::DenialCounts;
 pub use broker::{Broker, Pools};
-pub use chronik_coordinator::FirstGroups;
 pub use chronik_executor::Pool;
 pub use chronik_share::SharePartitionId;
 pub use clock::{Clock, SharedClock};

@@ -9,8 +9,6 @@ use crate::group::modern::{GroupType, ModernGroup as _};
 /// A snapshot of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStats {
-    /// Its id.
-    pub group_id: Arc<str>,
     /// The name of its state, as in `ListGroups`.
     pub state: &'static str,
     /// The number of members.
@@ -74,9 +72,8 @@ impl GroupCoordinator {
             let offsets = self.offsets.of_group(id).filter_map(|(topic, partition, committed, _)| {
                 Some((Arc::clone(topic), partition, committed?.offset))
             });
-            let stats =
-                GroupStats { group_id: Arc::clone(id), state, member_count, offsets: offsets.collect() };
-            into.groups.insert(Arc::clone(id), stats);
+            into.groups
+                .insert(Arc::clone(id), GroupStats { state, member_count, offsets: offsets.collect() });
         }
     }
 }

@@ -154,8 +154,8 @@ fn stats_report_members_and_offsets() {
     harness.coordinator.add_group_stats(&mut first);
     let groups: Vec<_> = first
         .groups
-        .values()
-        .map(|group| (&*group.group_id, group.state, group.member_count, group.offsets.len()))
+        .iter()
+        .map(|(id, group)| (&**id, group.state, group.member_count, group.offsets.len()))
         .collect();
     assert_eq!(groups, [("a", "Stable", 2, 0), ("b", "Empty", 0, 1)]);
     drop(harness.coordinator.unload());

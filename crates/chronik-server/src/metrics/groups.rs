@@ -141,10 +141,10 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
 
     let mut rows = Rows::default();
     let (mut offset_count, mut unknown_count) = (0, 0);
-    for group in first.groups.into_values() {
+    for (id, group) in first.groups {
         offset_count += group.offsets.len();
         for committed in group.offsets.chunk_by(|(one, ..), (other, ..)| one == other) {
-            let (uncommitted, unknown) = sources.uncommitted(&group.group_id, committed);
+            let (uncommitted, unknown) = sources.uncommitted(&id, committed);
             rows.uncommitted.extend(uncommitted);
             unknown_count += unknown;
         }
@@ -156,14 +156,10 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
             let bounds = sources.bounds(&name);
             let lag = bounds.map(|bounds| bounds.high_watermark.saturating_sub(offset).max(0));
             unknown_count += usize::from(lag.is_none());
-            let group = Arc::clone(&group.group_id);
+            let group = Arc::clone(&id);
             rows.offsets.push(OffsetRow { group, topic, partition: partition.to_string(), offset, lag });
         }
-        rows.groups.push(GroupRow {
-            group: group.group_id,
-            state: group.state,
-            member_count: group.member_count,
-        });
+        rows.groups.push(GroupRow { group: id, state: group.state, member_count: group.member_count });
     }
     omitted.add("group_partition", offset_count - rows.offsets.len());
     omitted.add("group_lag", unknown_count);
