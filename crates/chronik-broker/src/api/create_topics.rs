@@ -328,7 +328,7 @@ fn effective_configs(broker: &Broker, overrides: &TopicOverrides) -> Vec<Creatab
     let values = broker.cluster.configs.values();
     TOPIC_CONFIGS
         .iter()
-        .filter(|def| values.lists(def.name, overrides))
+        .filter(|def| values.lists_for_topic(def.name, overrides))
         .map(|def| {
             let described = broker.cluster.configs.describe_topic(def, overrides, &values);
             CreatableTopicConfigs {

@@ -74,7 +74,7 @@ fn topic_configs_report_their_source_in_every_version() {
     for version in 1..=4 {
         let result = describe_one(&fixture, version, &describe_request(TOPIC, "a", None));
         assert_eq!((result.error_code, result.resource_type, result.resource_name.as_str()), (0, TOPIC, "a"));
-        assert_eq!(result.configs.len(), TOPIC_CONFIGS.len() - 22, "all but those that Kafka lacks");
+        assert_eq!(result.configs.len(), TOPIC_CONFIGS.len() - 23, "all but those that Kafka lacks");
         let own = find(&result, "retention.ms");
         assert_eq!((own.value.as_deref(), own.config_source, own.read_only), (Some("5000"), 1, false));
         assert_eq!(synonyms(own), [("retention.ms", Some("5000"), 1)]);
@@ -118,7 +118,7 @@ fn configuration_keys_filter_the_result() {
     };
     assert_eq!(names(Some(&["segment.ms", "no.such", "flush.ms"])), ["flush.ms", "segment.ms"]);
     assert!(names(Some(&["no.such"])).is_empty());
-    assert_eq!(names(Some(&[])).len(), TOPIC_CONFIGS.len() - 22, "an empty list filters nothing");
+    assert_eq!(names(Some(&[])).len(), TOPIC_CONFIGS.len() - 23, "an empty list filters nothing");
 }
 
 #[test]

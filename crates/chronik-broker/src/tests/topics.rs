@@ -72,7 +72,7 @@ fn a_topic_is_created_in_every_version() {
         if version >= 5 {
             assert_eq!((result.num_partitions, result.replication_factor), (4, 1));
             let configs = result.configs.as_deref().unwrap();
-            assert_eq!(configs.len(), TOPIC_CONFIGS.len() - 22, "all but those that Kafka lacks");
+            assert_eq!(configs.len(), TOPIC_CONFIGS.len() - 23, "all but those that Kafka lacks");
             let source = |name: &str| {
                 let config = configs.iter().find(|config| config.name == name).unwrap();
                 (config.value.as_deref().unwrap(), config.config_source)

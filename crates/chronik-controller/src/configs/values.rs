@@ -8,6 +8,7 @@ use chronik_types::NodeId;
 
 use super::remote_rules::{BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST};
 use super::{ConfigSource, Settings, TopicOverrides, UPLOAD_FIRST, Value, ignored};
+use crate::ranking::LEADER_RACKS;
 
 /// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +57,12 @@ impl BrokerValues {
             || ![BACKUP_ENABLE, BROKER_BACKUP_ENABLE].contains(&name)
             || overrides.contains_key(name)
             || self.get(BROKER_BACKUP_ENABLE).is_some()
+    }
+
+    /// Like [`Self::lists`], for a topic. Brokers always list their `leader.racks`, and topics only if it is set.
+    pub fn lists_for_topic(&self, name: &str, overrides: &TopicOverrides) -> bool {
+        self.lists(name, overrides)
+            && (name != LEADER_RACKS || overrides.contains_key(name) || self.get(name).is_some())
     }
 
     /// Combines the static values with the image's dynamic ones, ignoring harmful values.
@@ -116,5 +123,20 @@ impl BrokerValues {
 impl FromIterator<(String, String)> for BrokerValues {
     fn from_iter<I: IntoIterator<Item = (String, String)>>(given: I) -> Self {
         Self { given: Arc::new(given.into_iter().collect()), ..Self::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_lists_leader_racks_only_if_it_is_set_or_inherited() {
+        let racks = [(LEADER_RACKS.to_owned(), "a".to_owned())];
+        let (none, plain) = (TopicOverrides::new(), BrokerValues::new());
+        assert!(plain.lists(LEADER_RACKS, &none), "a broker lists it");
+        assert!(!plain.lists_for_topic(LEADER_RACKS, &none));
+        assert!(plain.lists_for_topic(LEADER_RACKS, &racks.clone().into()));
+        assert!(BrokerValues::from_iter(racks).lists_for_topic(LEADER_RACKS, &none));
     }
 }
