@@ -182,7 +182,9 @@ def read_with_kafka_python(bootstrap: str, name: str) -> Iterator[list[Record]]:
     )
     with contextlib.closing(consumer):
         while True:
-            yield [(it.partition, it.offset, it.value) for batch in consumer.poll(500).values() for it in batch]
+            # It never finishes a rebalance that outlasts the poll; see docs/troubleshooting.md.
+            batches = consumer.poll(TIMEOUT_S * 1000).values()
+            yield [(it.partition, it.offset, it.value) for batch in batches for it in batch]
 
 
 def verify(read: Callable[[], Any], ledger: Ledger) -> None:
