@@ -23,7 +23,7 @@ from cli_tool import Tool
 import security
 import wire
 from checks import expect
-from cluster import Cluster, await_leader, await_same_segments, create_topics, eventually
+from cluster import Cluster, await_leader, await_same_segments, create_topics, eventually, retried
 from daemon import Chronik
 from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, authenticate, await_line, metric, set_quota, sized
 from wire import NO_TAGS, array, compact_array, compact_string, i8, i16, i32, i64, string, uvarint
@@ -131,7 +131,11 @@ def doctor_limits(binary: Path, node: Chronik) -> str:
     """Return the output of `chronik doctor limits`, which must find a problem."""
     tool = Tool(binary, node.bootstrap, {"CHRONIK_METRICS_TOKEN": security.METRICS_TOKEN})
     with tool.directory:
-        return tool.raw("doctor", "limits", "--strict", code=10).decode()
+        # On a busy machine, a scrape of 200,000 groups can take longer than `doctor` waits.
+        return retried(
+            lambda: tool.raw("doctor", "limits", "--strict", code=10).decode(),
+            lambda error: "did not respond to HTTP GET" in str(error),
+        )
 
 
 def test_doctor_warns_before_connections_are_refused(binary: Path) -> None:
