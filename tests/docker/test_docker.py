@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import shlex
 import shutil
 import subprocess
@@ -295,12 +296,12 @@ def test_single_container_from_the_manual_accepts_records(engine: Engine) -> Non
         "--name chronik": f"--name {PROJECT}",
         "127.0.0.1:9092:": f"127.0.0.1:{port}:",
         "-v chronik:": f"-v {PROJECT}:",
-        "localhost:9092 chronik": f"localhost:{port} {NODE_IMAGE}",
+        "127.0.0.1:9092 chronik": f"127.0.0.1:{port} {NODE_IMAGE}",
     }
     try:
         run_block(engine, "docs/getting-started.md", "docker run", ROOT, replacements)
         engine.run("docker", "exec", PROJECT, "bash", "-c", "until chronik-server health; do sleep 0.1; done")
-        producer = KafkaProducer(bootstrap_servers=f"localhost:{port}", acks="all")
+        producer = KafkaProducer(bootstrap_servers=f"127.0.0.1:{port}", acks="all")
         expect("the first record's offset", producer.send("greetings", b"hello").get(60).offset, 0)
         producer.close()
     finally:
@@ -316,8 +317,8 @@ def test_secret_from_the_manual_secures_all_nodes(engine: Engine, project: Compo
         replacements = {"docker-compose -f": f"docker-compose -p {PROJECT} -f"}
         run_block(engine, "docs/security.md", "docker-compose", Path(directory), replacements)
     project.await_healthy(*NODES)
-    [users] = [block.text for block in blocks("docs/security.md") if block.key == "client-properties"]
-    properties = users.partition(">")[0]
+    # `blocks` adapts this command to a node outside a container.
+    [properties] = re.findall(r"^(docker exec .* client-properties) >", (ROOT / "docs/security.md").read_text(), re.M)
     listing = "docker exec -i chronik-node-1 chronik node list --command-config /dev/stdin"
     listed = engine.run("bash", "-o", "pipefail", "-c", f"{properties} | {listing}")
     expect("nodes that admin sees", [node for node in NODES if f"chronik-node-{node}" in listed], list(NODES))
