@@ -32,7 +32,6 @@ pytestmark = [
 
 TOPIC = "many"
 PROBE = "probe"
-# The second wording of each is that of the older release in the upgrade test.
 # The second alternative of each is the wording of the previous release, which the upgrade test runs.
 LOST_CONTACT = re.compile(f"{log_messages.QUORUM_LEASE_LOST}|has no contact with a majority")
 HANDED_OVER = r"Handed over (?:all leaderships|everything that this node led) in (\d+) ms"
@@ -189,14 +188,18 @@ def test_survivors_keep_serving_through_a_kill_and_the_rejoin_is_batched(binary:
             writer.write_everywhere("all partitions are written to after a kill of the controller")
 
 
+@pytest.mark.parametrize("is_upgrade", [False, pytest.param(True, marks=pytest.mark.long)], ids=["restart", "upgrade"])
 def test_rolling_restart_hands_over_all_partitions(
-    binary: Path, optional_old_binary: Path | None, is_long: bool
+    binary: Path, optional_old_binary: Path | None, is_long: bool, is_upgrade: bool
 ) -> None:
     """Each node shuts down gracefully within its time limits, and no other node is disturbed.
 
-    If an older binary is given, the cluster starts with it and the rolling restart is an upgrade.
+    The upgrade has 900 partitions: the earlier release is built without optimization, and as the controller of 10,000
+    it misses its heartbeats while a node rejoins.
     """
-    with loaded_cluster(optional_old_binary or binary, is_long) as (cluster, writer):
+    first_binary = optional_old_binary if is_upgrade else binary
+    assert first_binary is not None
+    with loaded_cluster(first_binary, is_long and not is_upgrade) as (cluster, writer):
         for node in cluster.nodes:
             other = next(it for it in cluster.nodes if it is not node)
             with others_stay_active(cluster, node):
