@@ -182,7 +182,7 @@ def read_with_kafka_python(bootstrap: str, name: str) -> Iterator[list[Record]]:
     )
     with contextlib.closing(consumer):
         while True:
-            # It never finishes a rebalance that outlasts the poll; see docs/troubleshooting.md.
+            # kafka-python never finishes a rebalance that outlasts the poll; see docs/troubleshooting.md.
             batches = consumer.poll(TIMEOUT_S * 1000).values()
             yield [(it.partition, it.offset, it.value) for batch in batches for it in batch]
 
@@ -195,8 +195,9 @@ def verify(read: Callable[[], Any], ledger: Ledger) -> None:
     def attempt() -> None:
         with contextlib.closing(read()) as polls:
             while unfinished:
+                records = next(polls)
                 assert time.monotonic() < deadline, f"partitions {unfinished} are not read within {TIMEOUT_S} s"
-                for partition, offset, value in next(polls):
+                for partition, offset, value in records:
                     if value == END:
                         unfinished.discard(partition)
                     elif offset >= next_offsets[partition]:
