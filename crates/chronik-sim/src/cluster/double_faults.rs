@@ -55,11 +55,12 @@ pub enum DoubleFault {
     ///
     /// If recovery finds no trace of the segment, the history ends, because committed records may be lost.
     ShortenedAfterKill,
-    /// A mirror's followers have not fetched some records when its leader loses their segment.
+    /// The followers have not fetched some records when their leader loses their segment.
     ///
-    /// If that leader is alone in the ISR while it has the gap, the history ends, because the link truncates committed
-    /// records to copy them again.
-    UnreplicatedMirrorGap,
+    /// If that leader accepts the loss of only uncommitted records, the history ends, because it takes their retries for
+    /// duplicates. A mirror's ends if its leader is alone in the ISR while it has the gap, because the link truncates
+    /// committed records to copy them again.
+    UnreplicatedGap,
     /// Tiering is turned off, and on again before a stalled leader has recorded that.
     ///
     /// The log start offset may return to the one that its head had meanwhile.
@@ -117,7 +118,7 @@ impl DoubleFault {
         Self::LostMarker,
         Self::EarlierCopyLeads,
         Self::ShortenedAfterKill,
-        Self::UnreplicatedMirrorGap,
+        Self::UnreplicatedGap,
         Self::UndoneUntiering,
         Self::LostFirstSegments,
         Self::SameSkippedIds,
@@ -145,8 +146,7 @@ impl DoubleFault {
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::UndoneRemoval => plan.cuts_power,
             Self::EarlierCopyLeads => plan.link.is_some(),
-            Self::ShortenedAfterKill => plan.deletes_files,
-            Self::UnreplicatedMirrorGap => plan.deletes_files && plan.link.is_some(),
+            Self::ShortenedAfterKill | Self::UnreplicatedGap => plan.deletes_files,
             Self::UndoneUntiering | Self::RetryOfSkippedBatch => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,
@@ -165,7 +165,7 @@ impl DoubleFault {
             | Self::DiscardedLaggingLog
             | Self::UnreadableManifest
             | Self::EarlierCopyLeads
-            | Self::UnreplicatedMirrorGap
+            | Self::UnreplicatedGap
             | Self::UndoneUntiering => 2,
             Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,
             Self::ShortenedAfterKill | Self::SameSkippedIds => 20,

@@ -328,6 +328,22 @@ impl World {
             && others.filter_map(|other| damaged.log_on(other)).all(|log| log.log_end_offset() < gap.end)
     }
 
+    /// The end of the last gap in the log that has lost files.
+    pub(super) fn damaged_gap_end(&self) -> Option<Offset> {
+        let damaged = self.missing.damaged.as_ref()?;
+        Some(damaged.log_on(&self.nodes[damaged.node])?.gaps().pop()?.end)
+    }
+
+    /// Ends the history if that log has accepted the loss of its gap, and none of those records had been committed.
+    pub(super) fn recognize_accepted_gap(&mut self, gap_end: Offset) {
+        let Some(damaged) = &self.missing.damaged else { return };
+        let lost_count = damaged.log_on(&self.nodes[damaged.node]).map_or(0, |log| log.lost_offset_count());
+        if 0 < lost_count && damaged.end.get().saturating_add_unsigned(lost_count) <= gap_end.get() {
+            self.checkers.double_faults.recognize(DoubleFault::UnreplicatedGap);
+            self.checkers.is_abandoned = true;
+        }
+    }
+
     /// Checks that a replica or the bucket still has the records (LOG-4), and notices the end of the repair.
     fn follow_repair(&mut self, damaged: &Damaged) {
         let (Some(image), node) = (self.newest_image(), &self.nodes[damaged.node]) else { return };
@@ -339,7 +355,7 @@ impl World {
             return;
         };
         if damaged.is_mirror(&image) && self.has_unreplicated_gap(damaged, state) {
-            self.checkers.double_faults.recognize(DoubleFault::UnreplicatedMirrorGap);
+            self.checkers.double_faults.recognize(DoubleFault::UnreplicatedGap);
             self.checkers.is_abandoned = true;
             return;
         }
