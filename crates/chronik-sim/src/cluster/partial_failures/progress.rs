@@ -50,10 +50,10 @@ impl World {
             // A dead path costs either of its ends.
             let has_spare = min_insync <= spared_count(&then.isr).min(then.isr.len().saturating_sub(1))
                 && voters.len() < 2 * spared_count(&voters);
-            // Without a quorum, a replica that has just missed an election never learns of it.
+            // Without a quorum, a replica that has just missed an election or the topic's creation never learns of it.
             let has_missed_election = |replica: &NodeId| {
                 let image = world.nodes[position(*replica)].process.as_ref().map(|it| it.handle.image());
-                image.and_then(|it| state(&it)).is_some_and(|own| own.leader_epoch < now.leader_epoch)
+                image.is_some_and(|it| state(&it).is_none_or(|own| own.leader_epoch < now.leader_epoch))
             };
             if failure == Failure::NoQuorum && now.replicas.iter().any(has_missed_election) {
                 return false;
