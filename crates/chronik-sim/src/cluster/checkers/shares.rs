@@ -250,8 +250,9 @@ impl Checkers {
                 record.received.contains(&ACCEPT) || is_archived && (!has_queue || is_dead_letter(offset))
             })
         };
+        // A power loss can undo a deletion of records that the group has already skipped.
         let skipped = found
-            .iter()
+            .range(self.deleted_before(key)..)
             .find(|(offset, value)| !newest.is_superseded(**offset, **value) && !is_finished(**offset));
         let skipped = skipped.map(|(offset, _)| {
             let deliveries = records.get(&(key, *offset)).into_iter().flat_map(|record| &record.deliveries);
