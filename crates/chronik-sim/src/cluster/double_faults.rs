@@ -103,9 +103,10 @@ pub enum DoubleFault {
     ///
     /// TIER-5 allows that follower to discard its whole log, if it restarts exactly there.
     DiscardedLaggingLog,
-    /// A power loss undoes the deletion of a removed replica, and the remaining replicas lose records too.
+    /// A power loss undoes or precedes the deletion of a removed replica, and the remaining replicas lose records too.
     ///
-    /// REPL-6 allows those records to be in a directory that the removed replica has renamed as stray.
+    /// REPL-6 allows those records to be in a directory that the removed replica has renamed as stray. It may delete
+    /// them if its removal was committed before its process exited.
     UndoneRemoval,
 }
 

@@ -74,6 +74,7 @@ impl Checkers {
     /// Records the logs of a process that exits.
     pub(in crate::cluster) fn logs_closed(&mut self, node: NodeId, logs: &LogManager) {
         self.lost.ends.insert(node, ends_of(logs));
+        self.record_missed_removals(node, logs);
     }
 
     /// Records the logs that differ after recovery.

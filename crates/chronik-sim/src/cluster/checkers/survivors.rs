@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use chronik_log::read_set_aside_batches;
+use chronik_log::{LogManager, read_set_aside_batches};
 use chronik_protocol::records::BatchIter;
 use chronik_types::{NodeId, PartitionIndex};
 
@@ -30,6 +30,18 @@ fn stray_values(node: &Node) -> BTreeSet<Value> {
 }
 
 impl Checkers {
+    /// Records the logs of a process that exits although the removal of their replicas is already committed.
+    pub(super) fn record_missed_removals(&mut self, node: NodeId, logs: &LogManager) {
+        for log in logs.logs() {
+            let (topic, index) = (log.topic_id(), log.topic_partition().partition);
+            let state =
+                self.partitions.range((topic, index, i32::MIN)..=(topic, index, i32::MAX)).next_back();
+            if state.is_some_and(|(_, state)| !state.replicas.contains(&node)) {
+                self.missed_removals.insert((PartitionKey { topic, partition: index.get() }, node));
+            }
+        }
+    }
+
     /// Records the logs of a node that has started with only synced data.
     pub(in crate::cluster) fn record_survivors(&mut self, node: &Node) {
         let files = segments(&node.disk);
@@ -73,9 +85,10 @@ impl Checkers {
                 && !kept.contains(value)
                 && !nodes[position(*node)].membership.is_gone()
         });
-        let (stray, lost): (Vec<_>, Vec<_>) =
-            missing.partition(|(_, value, node)| strays[position(*node)].contains(value));
-        if !stray.is_empty() {
+        let (removed, lost): (Vec<_>, Vec<_>) = missing.partition(|(_, value, node)| {
+            strays[position(*node)].contains(value) || self.missed_removals.contains(&(key, *node))
+        });
+        if !removed.is_empty() {
             self.double_faults.recognize(DoubleFault::UndoneRemoval);
         }
         if let Some((offset, value, node)) = lost.first() {
