@@ -104,6 +104,7 @@ impl World {
                 probes.iter().find(|it| it.acknowledged_ms.lock().is_empty() && is_selected(self, it.index))
             {
                 (since_ms, failed) = (self.now_ms, probe.index);
+                self.trace.record(format_args!("{since_ms} {TOPIC}-{failed} took no write in {WRITE_MS} ms"));
             }
         }
         Ok(since_ms)
