@@ -104,6 +104,8 @@ struct Damaged {
     end: Offset,
     /// The base offset of the newest segment, if that was deleted and the node has not noticed it yet.
     unnoticed_from: Option<Offset>,
+    /// The base offset of the segment after the deleted one.
+    next_base: Option<Offset>,
     /// Until then, a running node may not have noticed that an index is missing.
     scrubbed_at_ms: u64,
 }
@@ -254,7 +256,15 @@ impl World {
                 // Few logs have a middle segment, so those are preferred.
                 let weight = segments_of(&self.nodes[node].disk, &name).len().min(WEIGHT_MAX);
                 let (topic_id, end) = (topic.id, Offset::ZERO);
-                let damaged = Damaged { node, name, topic_id, end, unnoticed_from: None, scrubbed_at_ms: 0 };
+                let damaged = Damaged {
+                    node,
+                    name,
+                    topic_id,
+                    end,
+                    unnoticed_from: None,
+                    next_base: None,
+                    scrubbed_at_ms: 0,
+                };
                 candidates.extend(std::iter::repeat_n(damaged, weight));
             }
         }
@@ -293,11 +303,12 @@ impl World {
         counts.last_in_sync += u64::from(is_last);
         node.has_lost = true;
         self.checkers.forget_new_replicas(node.id);
-        let base_offset = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).map(Offset);
-        let unnoticed_from = base_offset.filter(|_| segments.last() == Some(&path));
+        let base_of = |path: &PathBuf| path.file_stem()?.to_str()?.parse().ok().map(Offset);
+        let unnoticed_from = base_of(&path).filter(|_| segments.last() == Some(&path));
+        let next_base = segments.iter().skip_while(|it| **it != path).nth(1).and_then(base_of);
         let is_hidden = is_running && target == Target::OtherFile;
         let scrubbed_at_ms = if is_hidden { self.now_ms + 2 * self.plan.scrub_ms } else { 0 };
-        self.missing.damaged = Some(Damaged { unnoticed_from, scrubbed_at_ms, ..damaged });
+        self.missing.damaged = Some(Damaged { unnoticed_from, next_base, scrubbed_at_ms, ..damaged });
     }
 
     /// Ends the history if a node that has just started was killed, and has no record of the newest segment that it lost.
@@ -328,10 +339,10 @@ impl World {
             && others.filter_map(|other| damaged.log_on(other)).all(|log| log.log_end_offset() < gap.end)
     }
 
-    /// The end of the last gap in the log that has lost files.
+    /// The end of the last gap in the log that has lost files. One event may both notice and accept a gap.
     pub(super) fn damaged_gap_end(&self) -> Option<Offset> {
         let damaged = self.missing.damaged.as_ref()?;
-        Some(damaged.log_on(&self.nodes[damaged.node])?.gaps().pop()?.end)
+        damaged.log_on(&self.nodes[damaged.node])?.gaps().pop().map(|gap| gap.end).or(damaged.next_base)
     }
 
     /// Ends the history if that log has accepted the loss of its gap, and none of those records had been committed.
