@@ -3,7 +3,7 @@
 use chronik_metadata::{MetadataImage, MetadataLog as _, Standing};
 use chronik_types::{NodeId, PartitionIndex};
 
-use super::{DELAY_MS, Failure};
+use super::{DELAY_MS, Failure, LOOKUP_MS};
 use crate::cluster::checkers::Rule;
 use crate::cluster::effects::position;
 use crate::cluster::probe::{Probe, TOPIC};
@@ -61,7 +61,9 @@ impl World {
             is_unchanged && then.isr.len() == then.replicas.len() && (is_everywhere || has_spare)
         };
         let is_slow = matches!(failure, Failure::SlowProcess | Failure::SlowNetwork);
-        let end_ms = self.now_ms + if is_slow { SLOW_MS_MAX } else { FAILURE_MS };
+        // After a handover, a follower opens two connections in turn.
+        let reconnecting_ms = if failure == Failure::SlowLookups { 2 * LOOKUP_MS } else { 0 };
+        let end_ms = self.now_ms + if is_slow { SLOW_MS_MAX } else { FAILURE_MS + reconnecting_ms };
         self.begin_failure(failure, node, end_ms - self.now_ms);
         self.run_until(self.now_ms + ONSET_MS);
         // With a lag limit below two round trips, the ISRs change faster than a handover can be committed.
