@@ -399,7 +399,7 @@ pub(super) struct Checkers {
     /// The double faults that were recognized.
     pub(super) double_faults: DoubleFaultCounts,
     survivors: survivors::Survivors,
-    /// The replicas whose process has exited before it applied their removal.
+    /// The replicas whose last process has exited before it applied their removal.
     missed_removals: BTreeSet<(PartitionKey, NodeId)>,
     lost: lost_records::LostRecords,
     watermarks: BTreeMap<(u64, PartitionKey, LeaderEpoch), (i64, i64)>,

@@ -14,8 +14,8 @@ use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::effects::position;
 use crate::cluster::node::{DATA_DIR, Node};
 
-/// The acknowledged records that each node has recovered, by offset.
-pub(super) type Survivors = BTreeMap<PartitionKey, BTreeSet<(i64, Value, NodeId)>>;
+/// The acknowledged records that each node has recovered, by offset, and whether that replica was already removed.
+pub(super) type Survivors = BTreeMap<PartitionKey, BTreeMap<(i64, Value, NodeId), bool>>;
 
 fn all_values(batches: &[u8]) -> Vec<(i64, Value)> {
     BatchIter::new(batches).map_while(Result::ok).flat_map(|batch| values_in(batch.bytes)).collect()
@@ -32,6 +32,7 @@ fn stray_values(node: &Node) -> BTreeSet<Value> {
 impl Checkers {
     /// Records the logs of a process that exits although the removal of their replicas is already committed.
     pub(super) fn record_missed_removals(&mut self, node: NodeId, logs: &LogManager) {
+        self.missed_removals.retain(|(_, other)| *other != node);
         for log in logs.logs() {
             let (topic, index) = (log.topic_id(), log.topic_partition().partition);
             let state =
@@ -52,10 +53,11 @@ impl Checkers {
             let own = files.iter().filter(|path| path.starts_with(log.path()));
             let values = own.flat_map(|path| all_values(&contents(&node.disk, path)));
             let survivors = values.filter(|(offset, value)| acknowledged.get(offset) == Some(value));
+            let is_removed = self.missed_removals.contains(&(key, node.id));
             self.survivors
                 .entry(key)
                 .or_default()
-                .extend(survivors.map(|(offset, value)| (offset, value, node.id)));
+                .extend(survivors.map(|(offset, value)| ((offset, value, node.id), is_removed)));
         }
     }
 
@@ -80,18 +82,18 @@ impl Checkers {
         let kept: BTreeSet<_> =
             nodes.iter().flat_map(read).map(|(_, value)| value).chain(served.values().copied()).collect();
         let strays: Vec<_> = nodes.iter().map(stray_values).collect();
-        let missing = survivors.iter().copied().filter(|(offset, value, node)| {
+        let missing = survivors.iter().filter(|((offset, value, node), _)| {
             self.deleted_before(key) <= *offset
                 && !kept.contains(value)
                 && !nodes[position(*node)].membership.is_gone()
         });
-        let (removed, lost): (Vec<_>, Vec<_>) = missing.partition(|(_, value, node)| {
-            strays[position(*node)].contains(value) || self.missed_removals.contains(&(key, *node))
+        let (removed, lost): (Vec<_>, Vec<_>) = missing.partition(|((_, value, node), is_removed)| {
+            **is_removed || strays[position(*node)].contains(value)
         });
         if !removed.is_empty() {
             self.double_faults.recognize(DoubleFault::UndoneRemoval);
         }
-        if let Some((offset, value, node)) = lost.first() {
+        if let Some(((offset, value, node), _)) = lost.first() {
             let text = format!(
                 "{key} offset {offset}: {value:?} survived on node {node}, but is neither served nor set aside"
             );
