@@ -104,8 +104,8 @@ struct Damaged {
     end: Offset,
     /// The base offset of the newest segment, if that was deleted and the node has not noticed it yet.
     unnoticed_from: Option<Offset>,
-    /// The base offset of the segment after the deleted one.
-    next_base: Option<Offset>,
+    /// The first lost offset, if it is known. A log no longer lists a gap that it has accepted.
+    lost_from: Option<Offset>,
     /// Until then, a running node may not have noticed that an index is missing.
     scrubbed_at_ms: u64,
 }
@@ -262,7 +262,7 @@ impl World {
                     topic_id,
                     end,
                     unnoticed_from: None,
-                    next_base: None,
+                    lost_from: None,
                     scrubbed_at_ms: 0,
                 };
                 candidates.extend(std::iter::repeat_n(damaged, weight));
@@ -303,12 +303,12 @@ impl World {
         counts.last_in_sync += u64::from(is_last);
         node.has_lost = true;
         self.checkers.forget_new_replicas(node.id);
-        let base_of = |path: &PathBuf| path.file_stem()?.to_str()?.parse().ok().map(Offset);
-        let unnoticed_from = base_of(&path).filter(|_| segments.last() == Some(&path));
-        let next_base = segments.iter().skip_while(|it| **it != path).nth(1).and_then(base_of);
+        let base_offset = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).map(Offset);
+        let unnoticed_from = base_offset.filter(|_| segments.last() == Some(&path));
+        let lost_from = base_offset.filter(|_| segments.contains(&path));
         let is_hidden = is_running && target == Target::OtherFile;
         let scrubbed_at_ms = if is_hidden { self.now_ms + 2 * self.plan.scrub_ms } else { 0 };
-        self.missing.damaged = Some(Damaged { unnoticed_from, next_base, scrubbed_at_ms, ..damaged });
+        self.missing.damaged = Some(Damaged { unnoticed_from, lost_from, scrubbed_at_ms, ..damaged });
     }
 
     /// Ends the history if a node that has just started was killed, and has no record of the newest segment that it lost.
@@ -339,17 +339,19 @@ impl World {
             && others.filter_map(|other| damaged.log_on(other)).all(|log| log.log_end_offset() < gap.end)
     }
 
-    /// The end of the last gap in the log that has lost files. One event may both notice and accept a gap.
-    pub(super) fn damaged_gap_end(&self) -> Option<Offset> {
-        let damaged = self.missing.damaged.as_ref()?;
-        damaged.log_on(&self.nodes[damaged.node])?.gaps().pop().map(|gap| gap.end).or(damaged.next_base)
-    }
-
-    /// Ends the history if that log has accepted the loss of its gap, and none of those records had been committed.
-    pub(super) fn recognize_accepted_gap(&mut self, gap_end: Offset) {
-        let Some(damaged) = &self.missing.damaged else { return };
-        let lost_count = damaged.log_on(&self.nodes[damaged.node]).map_or(0, |log| log.lost_offset_count());
-        if 0 < lost_count && damaged.end.get().saturating_add_unsigned(lost_count) <= gap_end.get() {
+    /// Ends the history if a leader has just accepted the loss of records that were not committed when it lost them, and
+    /// that no running follower has reached. Called after each event, because the followers then fetch past them.
+    pub(super) fn recognize_accepted_gap(&mut self) {
+        let Some(damaged) = &mut self.missing.damaged else { return };
+        let node = &self.nodes[damaged.node];
+        let Some(log) = damaged.log_on(node) else { return };
+        if log.lost_offset_count() == 0 {
+            damaged.lost_from = log.gaps().first().map(|gap| gap.start).or(damaged.lost_from);
+            return;
+        }
+        let Some(from) = damaged.lost_from.take().filter(|from| damaged.end <= *from) else { return };
+        let others = self.nodes.iter().filter(|other| other.id != node.id);
+        if others.filter_map(|other| damaged.log_on(other)).all(|log| log.log_end_offset() <= from) {
             self.checkers.double_faults.recognize(DoubleFault::UnreplicatedGap);
             self.checkers.is_abandoned = true;
         }

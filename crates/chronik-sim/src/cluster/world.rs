@@ -227,12 +227,8 @@ impl World {
                 self.checkers.report(Rule::Panic, format!("busy loop at {at_ms} ms"));
                 return false;
             }
-            // A log no longer lists a gap that it has accepted.
-            let gap_end = self.damaged_gap_end();
             self.process_event(event);
-            if let Some(gap_end) = gap_end {
-                self.recognize_accepted_gap(gap_end);
-            }
+            self.recognize_accepted_gap();
         }
         self.now_ms = until_ms.max(self.now_ms);
         self.shared_now_ms.store(self.now_ms, Ordering::Relaxed);
