@@ -364,7 +364,7 @@ mod progress {
             state.reported_at += since;
             let per_second = Self::per_second(state.completed_count, self.started_at.elapsed());
             let left = self.seed_count.saturating_sub(state.completed_count);
-            let left_s = left.checked_div(per_second.max(1)).unwrap_or(0);
+            let left_s = left.saturating_mul(self.started_at.elapsed().as_secs()) / state.completed_count;
             let line = format!(
                 "{}/{} seeds, {per_second} seeds/s, {left_s} s left",
                 state.completed_count, self.seed_count
