@@ -340,7 +340,8 @@ impl World {
     }
 
     /// Ends the history if a leader has just accepted the loss of records that were not committed when it lost them, and
-    /// that no running follower has reached. Called after each event, because the followers then fetch past them.
+    /// that are above every running follower's high watermark. A follower may have some of them from its last fetch.
+    /// Called after each event, because the followers then fetch past the gap.
     pub(super) fn recognize_accepted_gap(&mut self) {
         let Some(damaged) = &mut self.missing.damaged else { return };
         let node = &self.nodes[damaged.node];
@@ -351,7 +352,13 @@ impl World {
         }
         let Some(from) = damaged.lost_from.take().filter(|from| damaged.end <= *from) else { return };
         let others = self.nodes.iter().filter(|other| other.id != node.id);
-        if others.filter_map(|other| damaged.log_on(other)).all(|log| log.log_end_offset() <= from) {
+        let logs: Vec<_> = others.filter_map(|other| damaged.log_on(other)).collect();
+        if logs.iter().all(|log| log.high_watermark() <= from) {
+            let ends: Vec<_> = logs.iter().map(|log| log.log_end_offset().get()).collect();
+            self.trace.record(format_args!(
+                "{} the gap starts at {from}, and the followers end at {ends:?}",
+                self.now_ms
+            ));
             self.checkers.double_faults.recognize(DoubleFault::UnreplicatedGap);
             self.checkers.is_abandoned = true;
         }
