@@ -107,7 +107,6 @@ def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: 
     assert "security.protocol=SASL_PLAINTEXT" in run_in_new_root(tmp_path, packages, script)
 
 
-@pytest.mark.timeout(7200)
 @pytest.mark.root
 def test_git_install_gives_both_programs_and_names_the_commit(tmp_path: Path) -> None:
     """Installs the last commit, without uncommitted changes."""

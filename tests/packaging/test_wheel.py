@@ -175,7 +175,6 @@ def test_git_install_asks_for_rust_or_takes_a_given_server(wheel: Path, tmp_path
 
 
 @pytest.mark.long
-@pytest.mark.timeout(7200)
 @pytest.mark.needs("git")
 def test_git_install_compiles_the_server(tmp_path: Path) -> None:
     project = Project(tmp_path)
