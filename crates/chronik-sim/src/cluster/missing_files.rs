@@ -340,7 +340,7 @@ impl World {
     }
 
     /// Ends the history if a leader has just accepted the loss of records that were not committed when it lost them, and
-    /// that are above every running follower's high watermark. A follower may have some of them from its last fetch.
+    /// that are above every running follower's high watermark. A follower may have some from its last fetch, but not all.
     /// Called after each event, because the followers then fetch past the gap.
     pub(super) fn recognize_accepted_gap(&mut self) {
         let Some(damaged) = &mut self.missing.damaged else { return };
@@ -353,10 +353,11 @@ impl World {
         let Some(from) = damaged.lost_from.take().filter(|from| damaged.end <= *from) else { return };
         let others = self.nodes.iter().filter(|other| other.id != node.id);
         let logs: Vec<_> = others.filter_map(|other| damaged.log_on(other)).collect();
-        if logs.iter().all(|log| log.high_watermark() <= from) {
+        let gap_end = Offset(from.get().saturating_add_unsigned(log.lost_offset_count()));
+        if logs.iter().all(|log| log.high_watermark() <= from && log.log_end_offset() < gap_end) {
             let ends: Vec<_> = logs.iter().map(|log| log.log_end_offset().get()).collect();
             self.trace.record(format_args!(
-                "{} the gap starts at {from}, and the followers end at {ends:?}",
+                "{} the gap is {from}..{gap_end}, and the followers end at {ends:?}",
                 self.now_ms
             ));
             self.checkers.double_faults.recognize(DoubleFault::UnreplicatedGap);
