@@ -31,6 +31,7 @@ impl Checkers {
         }
         let earlier = self.remote.image.replace(Arc::clone(image));
         self.check_undeletion(image);
+        self.tables.observe_undeletions(image);
         for (stored_key, head) in image.remote_heads() {
             let Some(topic) = image.topic_by_id(stored_key.topic_id) else { continue };
             let before = earlier.as_ref().and_then(|earlier| earlier.remote_head(stored_key));

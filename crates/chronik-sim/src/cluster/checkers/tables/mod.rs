@@ -83,6 +83,13 @@ impl TableHistory {
         self.first_ids.get(&id).copied().unwrap_or(id)
     }
 
+    /// Records the ids of undeleted topics. An image may drop them before the topic's first upload.
+    pub(super) fn observe_undeletions(&mut self, image: &MetadataImage) {
+        let undeleted =
+            image.deleted_topics().filter_map(|it| Some((it.undeleted_as?.get(), it.topic_id.get())));
+        self.first_ids.extend(undeleted);
+    }
+
     /// Records the contents of a changed head.
     pub(super) fn observe_head(
         &mut self,
@@ -93,9 +100,6 @@ impl TableHistory {
     ) {
         if self.plan.is_some() && image.topic_by_id(key.topic_id).is_some_and(|it| !it.name.starts_with('_'))
         {
-            let undeleted =
-                image.deleted_topics().filter_map(|it| Some((it.undeleted_as?.get(), it.topic_id.get())));
-            self.first_ids.extend(undeleted);
             let source = (self.first_id(key.topic_id), key.index.get());
             self.sources.entry(source).or_default().observe(head, contents, may_lack_records);
         }
