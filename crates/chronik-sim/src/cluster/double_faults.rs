@@ -47,7 +47,8 @@ pub enum DoubleFault {
     /// If the leader's log starts after that transaction, it may stay open on a follower, or have another outcome
     /// there.
     LostMarker,
-    /// A link copies a compacted partition again, and a follower that still has the earlier copy is elected.
+    /// A link copies a compacted partition again, or skips records that its source has deleted, and a follower that still
+    /// has the earlier copy is elected.
     ///
     /// REPL-2 allows an in-sync replica that was truncated to lag.
     EarlierCopyLeads,

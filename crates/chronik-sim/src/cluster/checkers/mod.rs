@@ -396,6 +396,8 @@ pub(super) struct Checkers {
     pub(super) first_offsets: BTreeMap<PartitionKey, i64>,
     /// The longest copy that each replica of a compacted mirror has had.
     mirror_copies: BTreeMap<(TopicId, PartitionIndex, NodeId), periodic::MirrorCopy>,
+    /// The last leader of each mirror partition that had no committed record, and its log start offset then.
+    empty_mirrors: BTreeMap<(TopicId, PartitionIndex), (NodeId, i64)>,
     /// The double faults that were recognized.
     pub(super) double_faults: DoubleFaultCounts,
     survivors: survivors::Survivors,

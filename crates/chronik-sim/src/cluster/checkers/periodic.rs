@@ -55,9 +55,9 @@ impl Checkers {
                         continue;
                     }
                     // A mirror that restarts at its source's start offset has no committed record yet (ADR 61).
-                    if image.read_only_mirror(topic).is_some()
-                        && high_watermark == log.log_start_offset().get()
-                    {
+                    let is_mirror = image.read_only_mirror(topic).is_some();
+                    if is_mirror && high_watermark == log.log_start_offset().get() {
+                        self.empty_mirrors.insert((topic.id, index), (node.id, high_watermark));
                         continue;
                     }
                     let missing = state.isr.iter().find_map(|member| {
@@ -90,7 +90,7 @@ impl Checkers {
                         }
                         let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
                         let end = log.as_ref().map_or(0, |log| log.log_end_offset().get());
-                        if self.is_compacted && image.read_only_mirror(topic).is_some() {
+                        if self.is_compacted && is_mirror {
                             let MirrorCopy { longest, leader, former } = self
                                 .mirror_copies
                                 .entry((topic.id, index, *member))
@@ -110,7 +110,15 @@ impl Checkers {
                         }
                         (end < high_watermark).then_some((*member, end))
                     });
-                    if let Some((member, end)) = missing {
+                    // An earlier leader has skipped past all of these records, because the source had deleted them.
+                    let is_skipped =
+                        |(leader, start): &(NodeId, i64)| *leader != node.id && high_watermark < *start;
+                    if missing.is_some()
+                        && is_mirror
+                        && self.empty_mirrors.get(&(topic.id, index)).is_some_and(is_skipped)
+                    {
+                        self.double_faults.recognize(DoubleFault::EarlierCopyLeads);
+                    } else if let Some((member, end)) = missing {
                         let text = format!(
                             "{name}: the high watermark on node {} is {high_watermark}, but the log of ISR \
                              member {member} ends at {end}",
