@@ -17,7 +17,8 @@ pub struct Delta {
     pub topics_deleted: Vec<Arc<TopicImage>>,
     /// New or changed partitions, sorted by topic id and index.
     pub partitions_changed: Vec<PartitionChange>,
-    /// Resources whose configs changed, except deleted topics.
+    /// Resources whose configs changed, except deleted topics. That includes a change of a topic's
+    /// [default minimum ISR](MetadataImage::default_min_isr).
     pub configs_changed: Vec<ConfigResource>,
     /// Added, removed or changed brokers.
     pub brokers_changed: Vec<NodeId>,
@@ -110,6 +111,7 @@ impl Delta {
                 delta.configs_changed.push(resource.clone());
             }
         }
+        delta.add_default_min_isr_changes(old, new);
         let differs = |node_id: &&NodeId| old.broker(**node_id) != new.broker(**node_id);
         delta.brokers_changed.extend(touched.brokers.iter().filter(differs));
         let differs = |node_id: &&NodeId| old.member(**node_id) != new.member(**node_id);
@@ -119,5 +121,21 @@ impl Delta {
         };
         delta.heads_changed.extend(touched.heads.iter().filter(differs));
         delta
+    }
+
+    /// Adds the topics whose default minimum ISR has changed to `configs_changed`, which stays sorted.
+    fn add_default_min_isr_changes(&mut self, old: &MetadataImage, new: &MetadataImage) {
+        let candidates: Vec<&Arc<str>> = if old.has_safe_min_isr() == new.has_safe_min_isr() {
+            let by_topic = self.partitions_changed.chunk_by(|one, other| one.topic_id == other.topic_id);
+            by_topic.filter_map(<[_]>::first).map(|change| &change.topic).collect()
+        } else {
+            new.topics().map(|topic| &topic.name).collect()
+        };
+        let changed = candidates.into_iter().filter(|name| {
+            old.default_min_isr(name) != new.default_min_isr(name) && old.topic(name).is_some()
+        });
+        self.configs_changed.extend(changed.map(|name| ConfigResource::Topic(Arc::clone(name))));
+        self.configs_changed.sort_unstable();
+        self.configs_changed.dedup();
     }
 }

@@ -10,7 +10,7 @@ use chronik_types::{NodeId, PartitionIndex, TopicId};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::image::MetadataImage;
-use crate::records::{PartitionImage, TopicImage};
+use crate::records::{PartitionImage, TopicImage, lacks_spare_replica};
 use crate::visits::counted;
 
 type Key = (TopicId, PartitionIndex);
@@ -49,6 +49,8 @@ pub(crate) struct Indexes {
     shared_isrs: RedBlackTreeMapSync<(NodeId, TopicId), usize>,
     /// The numbers of partitions with fewer replicas than they should have, by replica count.
     incomplete: RedBlackTreeMapSync<usize, usize>,
+    /// The numbers of partitions that have too few replicas for a `min.insync.replicas` of 2, by topic name.
+    without_spare_replica: RedBlackTreeMapSync<Arc<str>, usize>,
     moving: RedBlackTreeSetSync<Key>,
     leaderless: RedBlackTreeSetSync<Key>,
     displaced: RedBlackTreeSetSync<Key>,
@@ -73,6 +75,9 @@ impl Indexes {
             self.count_roles(state, step);
             if state.target().len() < topic.wanted_replica_count(state) {
                 add(&mut self.incomplete, state.target().len(), step);
+            }
+            if lacks_spare_replica(state) && !other.is_some_and(lacks_spare_replica) {
+                add(&mut self.without_spare_replica, Arc::clone(&topic.name), step);
             }
             if other.is_none_or(|other| other.target() != state.target())
                 && let Some((leader, followers)) = state.target().split_first()
@@ -189,6 +194,10 @@ impl MetadataImage {
     /// The smallest replica count among the partitions with fewer than [`TopicImage::wanted_replica_count`].
     pub fn smallest_incomplete_replica_count(&self) -> Option<usize> {
         self.indexes().incomplete.first().map(|(replica_count, _)| *replica_count)
+    }
+
+    pub(crate) fn has_partition_without_spare_replica(&self, topic: &str) -> bool {
+        self.indexes().without_spare_replica.contains_key(topic)
     }
 
     /// The partitions that are being reassigned.

@@ -2,6 +2,7 @@
 
 mod counters;
 mod links;
+mod min_isr;
 mod remote;
 
 use chronik_types::{DiskId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex};

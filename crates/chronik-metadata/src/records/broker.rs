@@ -69,6 +69,10 @@ pub struct RegisterBroker {
     /// The incarnations that have run on this disk since that epoch, even if data was lost. Empty before format 14.
     #[prost(message, repeated, tag = "12")]
     pub disk_incarnations: Vec<Incarnation>,
+    /// Whether the last process exited without a graceful shutdown, so that its logs may have lost records unnoticed.
+    /// Every build ignores it before format 17, so a broker need not know the format.
+    #[prost(bool, tag = "13")]
+    pub is_after_unclean_exit: bool,
 }
 
 /// Identifies one run of a broker's process.
@@ -104,6 +108,7 @@ impl RegisterBroker {
             has_nothing: false,
             disk_epoch: None,
             disk_incarnations: Vec::new(),
+            is_after_unclean_exit: false,
         }
     }
 
@@ -168,6 +173,8 @@ impl Record for RegisterBroker {
             if let Some(epoch) = of_disk {
                 draft.handle_returned_disk(id, BrokerEpoch(epoch))?;
             }
+        } else if self.is_after_unclean_exit && super::GUARANTEE_FORMAT <= draft.base.format_version() {
+            draft.handle_unclean_exit(id)?;
         }
         draft.remove_reports(id)?;
         let epoch = BrokerEpoch(i64::try_from(draft.next.applied_index.get()).unwrap_or(i64::MAX));

@@ -212,7 +212,7 @@ pub struct MirrorImage {
     pub allows_everyone: bool,
 }
 
-fn changed(resource: &str, name: &str) -> CommandError {
+pub(super) fn changed(resource: &str, name: &str) -> CommandError {
     CommandError::ConfigChanged { resource: format!("{resource} '{name}'"), key: "state".to_owned() }
 }
 

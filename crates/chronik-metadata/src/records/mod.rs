@@ -19,6 +19,8 @@ mod deletion;
 mod feature;
 mod link;
 mod member;
+mod min_isr;
+mod mirror_reset;
 mod partition;
 mod producer_ids;
 mod quota;
@@ -69,6 +71,9 @@ pub use link::{
     RemoveLink, RestoreMirror, SetLink, SetMirror, TopicIdMessage,
 };
 pub use member::{AdmitNode, ForgetNode, MemberImage, NODES_LEAVING_CONFIG, RemovedDisk};
+pub use min_isr::SetSafeMinIsr;
+pub(crate) use min_isr::lacks_spare_replica;
+pub use mirror_reset::{MirrorReset, MirrorResets, ResetMirror};
 pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateIsr};
 pub use producer_ids::AllocateProducerIds;
 pub use quota::{QuotaEntityMessage, QuotaMap, QuotaNameMessage, SetClientQuota};
@@ -102,6 +107,8 @@ use crate::snapshot::SnapshotError;
 pub const PARITY_FORMAT: u32 = 10;
 /// The format that has groups in ACLs and single sign-on. A node that lacks it would ignore a DENY for a group.
 pub const ACCESS_FORMAT: u32 = 12;
+/// The format in which no single replica's fault loses an acknowledged record.
+pub const GUARANTEE_FORMAT: u32 = 17;
 
 /// A command's effect on the metadata.
 pub(crate) trait Record {
@@ -279,6 +286,10 @@ records! {
     }
     // No new command: tables get declared types, key columns, converted columns and more properties.
     format 16 {}
+    format 17 {
+        105 SetSafeMinIsr,
+        110 ResetMirror,
+    }
 }
 
 macro_rules! sections {
@@ -325,6 +336,8 @@ sections! {
     copied_groups: copied_group::CopiedGroups,
     delegation_tokens: delegation_token::DelegationTokens,
     tables: table::Tables,
+    safe_min_isr: min_isr::SafeMinIsr,
+    mirror_resets: mirror_reset::ResetSection,
 }
 
 macro_rules! topic_id_field {

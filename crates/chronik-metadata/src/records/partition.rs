@@ -385,8 +385,7 @@ impl Draft<'_> {
     /// no candidate is better. A broker with an empty disk is the exception: the other replicas would truncate their
     /// logs to match it. For such a broker, `emptied` is the last broker epoch in which it had data.
     ///
-    /// In the `synced` topics, it only loses its leaderships, unless it is the last member. Logs are then compared
-    /// anyway, which also covers a disk that has lost synced records.
+    /// In the `synced` topics, it is only distrusted.
     pub(super) fn handle_lost_records(
         &mut self,
         node: NodeId,
@@ -395,17 +394,24 @@ impl Draft<'_> {
     ) -> Result<(), CommandError> {
         let is_affected = |state: &PartitionImage| state.isr.contains(&node) || state.elr.contains(&node);
         self.change_partitions(is_affected, |topic_id, partition| {
-            if synced.contains(&topic_id) && 1 < partition.isr.len().saturating_add(partition.elr.len()) {
-                let others = partition.rebooted.iter().copied().filter(|other| *other != node);
-                partition.rebooted = others.chain([node]).collect();
-                end_leadership(partition, node).map(|_| true)
+            if synced.contains(&topic_id) {
+                distrust_replica(partition, node)
             } else {
                 lose_replica(partition, node, emptied)
             }
         })
     }
 
-    /// Does the same for one replica, whose log directory has failed. The partition may no longer exist.
+    /// Distrusts the replicas of a broker that has found no damage after an unclean exit. A partition with one replica
+    /// has no log to compare it with.
+    pub(super) fn handle_unclean_exit(&mut self, node: NodeId) -> Result<(), CommandError> {
+        self.change_partitions(
+            |state| 1 < state.replicas.len() && (state.isr.contains(&node) || state.elr.contains(&node)),
+            |_, partition| distrust_replica(partition, node),
+        )
+    }
+
+    /// Does the same as [`Self::handle_lost_records`] for one replica, whose log directory has failed. The partition may no longer exist.
     pub(super) fn handle_offline_replica(
         &mut self,
         node: NodeId,
@@ -526,6 +532,17 @@ impl Draft<'_> {
     }
 }
 
+/// Keeps a member that should have all committed records, but lets it lead only after a comparison of the logs (ADR 94).
+/// The last member becomes the base of a recovery, which compares it with all other replicas.
+fn distrust_replica(partition: &mut PartitionImage, node: NodeId) -> Option<bool> {
+    if partition.isr.len().saturating_add(partition.elr.len()) == 1 {
+        return lose_replica(partition, node, None);
+    }
+    let others = partition.rebooted.iter().copied().filter(|other| *other != node);
+    partition.rebooted = others.chain([node]).collect();
+    end_leadership(partition, node).map(|_| true)
+}
+
 /// Returns whether the partition changed, or `None` if the leader epoch would overflow.
 fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<BrokerEpoch>) -> Option<bool> {
     let others = |nodes: &[NodeId]| -> Arc<[NodeId]> {
@@ -607,8 +624,8 @@ pub struct PartitionImage {
     pub recovery_epoch: Option<LeaderEpoch>,
     /// What the replicas have reported about their logs since the partition lost its leader.
     pub reports: Arc<[LogReport]>,
-    /// The members of the ISR and the ELR that have kept their place after a power loss because they sync every record,
-    /// until they lead or rejoin the ISR.
+    /// The members of the ISR and the ELR that have kept their place after an unclean exit, until they lead or rejoin the
+    /// ISR. They were killed, or have lost power and sync every record.
     pub rebooted: Arc<[NodeId]>,
     /// Set if the ISR is empty because its last member returned with an empty disk: the broker epoch in which that
     /// member had all records. It identifies the old disk, which may still come back.

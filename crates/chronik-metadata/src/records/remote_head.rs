@@ -2,13 +2,17 @@
 //!
 //! A command that is outdated has no effect and is not an error, so that one batch can serve many partitions. The
 //! proposer reads the outcome from the image.
+//!
+//! A leader's commands may be committed in any order. So one that depends on whether the topic is tiered is checked
+//! against the topic's config when it is applied.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use chronik_types::{LeaderEpoch, PartitionIndex, TopicId};
 use prost::Message;
 
-use super::{Record, TopicIdMessage, join, split};
+use super::{ConfigResource, GUARANTEE_FORMAT, Record, TopicIdMessage, join, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
@@ -183,6 +187,17 @@ impl Draft<'_> {
         topic.partition(key.index).map(|partition| partition.leader_epoch)
     }
 
+    /// Whether a command that assumes this value of `remote.storage.enable` is outdated. Earlier formats cannot tell.
+    fn has_other_tiering(&self, key: PartitionKey, is_tiered: bool) -> bool {
+        let topic =
+            self.base.topic_by_id(key.topic_id).filter(|_| GUARANTEE_FORMAT <= self.base.format_version());
+        topic.is_some_and(|topic| {
+            let value =
+                self.next.config(&ConfigResource::Topic(Arc::clone(&topic.name)), "remote.storage.enable");
+            (value.map(str::trim) == Some("true")) != is_tiered
+        })
+    }
+
     fn head_of(&self, key: PartitionKey) -> RemoteHead {
         self.next.remote_head(key).map(|head| RemoteHead::clone(head)).unwrap_or_default()
     }
@@ -212,7 +227,7 @@ pub struct CommitRemote {
     /// The log start offset is at least this.
     #[prost(int64, tag = "5")]
     pub start_offset: i64,
-    /// The new contents. `None` abandons the uploaded records.
+    /// The new contents. `None` abandons the uploaded records, unless the topic is tiered.
     #[prost(message, optional, tag = "6")]
     pub contents: Option<RemoteContents>,
 }
@@ -224,6 +239,7 @@ impl Record for CommitRemote {
         if draft.leader_epoch_of(key) == Some(LeaderEpoch(self.leader_epoch))
             && draft.next.remote_state().is_some_and(|state| state.generation == self.generation)
             && head.version.checked_add(1) == Some(self.version)
+            && (self.contents.is_some() || !draft.has_other_tiering(key, false))
         {
             head.start_offset = head.start_offset.max(self.start_offset);
             head.replace_contents(self.generation, self.contents.clone());
@@ -246,7 +262,7 @@ pub struct SetLogStart {
     /// The log start offset is at least this.
     #[prost(int64, tag = "3")]
     pub start_offset: i64,
-    /// See [`RemoteHead::is_tiered`].
+    /// See [`RemoteHead::is_tiered`]. It is ignored if the topic's config differs.
     #[prost(bool, tag = "4")]
     pub is_tiered: bool,
     /// The new totals, if the proposer has read the manifest.
@@ -265,7 +281,10 @@ impl Record for SetLogStart {
         }
         let mut head = draft.head_of(key);
         let is_raised = head.start_offset < self.start_offset;
-        (head.start_offset, head.is_tiered) = (head.start_offset.max(self.start_offset), self.is_tiered);
+        head.start_offset = head.start_offset.max(self.start_offset);
+        if !draft.has_other_tiering(key, self.is_tiered) {
+            head.is_tiered = self.is_tiered;
+        }
         if is_raised && head.end_offset() <= head.start_offset {
             // A new version lets the cleanup remove the leftovers of failed uploads too.
             head.replace_contents(draft.next.remote_generation(), None);

@@ -120,6 +120,7 @@ impl Record for DeleteTopic {
         draft.topics.insert(topic_id, None);
         draft.touched.topics.insert(topic_id);
         draft.forget_mirror_without_link(&name);
+        draft.next.sections.mirror_resets.remove_topic(topic_id);
         draft.next.sections.deletions.0.remove_mut(&topic_id);
         draft.put_configs(ConfigResource::Topic(name), ConfigMap::new());
         draft.next.sections.remote.heads.remove_mut(&topic_id);

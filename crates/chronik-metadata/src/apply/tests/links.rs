@@ -1,9 +1,9 @@
 //! Tests for the commands of links and mirrors.
 
-use chronik_types::ProducerId;
+use chronik_types::{Offset, ProducerId};
 
 use super::*;
-use crate::RECOVERY_FORMAT;
+use crate::{GUARANTEE_FORMAT, RECOVERY_FORMAT};
 
 const PASSWORD: &str = "correct horse";
 
@@ -84,6 +84,71 @@ fn a_new_leader_epoch_must_be_later_than_the_current_one() {
     let state = image.topic("orders").unwrap().partition(PartitionIndex(0)).unwrap();
     assert_eq!((state.leader, state.leader_epoch), (Some(NodeId(1)), LeaderEpoch(40)));
     refuse(&image, begin);
+}
+
+const KEY: PartitionKey = PartitionKey { topic_id: ORDERS, index: PartitionIndex(0) };
+
+fn reset(leader_epoch: i32, offset: i64, empties: bool) -> Command {
+    ResetMirror { partition: KEY.into(), reset: MirrorReset { leader_epoch, offset, empties } }.into()
+}
+
+fn after_resets(resets: Vec<Command>) -> MetadataImage {
+    accept(&accept(&mirrored(), vec![SetFormatVersion::new(GUARANTEE_FORMAT).into()]), resets)
+}
+
+/// The offset of the reset that a log needs, and whether it empties the log.
+fn missed(image: &MetadataImage, latest_epoch: Option<i32>, end: i64) -> Option<(i64, bool)> {
+    let reset = image.mirror_resets(KEY)?.missed_by(latest_epoch.map(LeaderEpoch), Offset(end))?;
+    Some((reset.offset, reset.empties))
+}
+
+#[test]
+fn a_log_needs_the_resets_after_its_newest_epoch() {
+    let resets =
+        vec![reset(5, 90, false), reset(10, 100, true), reset(20, 150, false), reset(30, 180, false)];
+    let image = after_resets(resets);
+    for (latest_epoch, end, expected) in [
+        (Some(4), 200, Some((100, true))),
+        (Some(9), 50, Some((100, true))),
+        (Some(10), 200, Some((150, false))),
+        (Some(10), 150, None),
+        (Some(20), 200, Some((180, false))),
+        (Some(30), 200, None),
+        (None, 0, Some((100, true))),
+        (None, 100, None),
+        (None, 200, None),
+    ] {
+        assert_eq!(missed(&image, latest_epoch, end), expected, "{latest_epoch:?} {end}");
+    }
+    let image = accept(&image, vec![reset(40, 70, false)]);
+    assert_eq!([missed(&image, Some(9), 50), missed(&image, None, 70)], [Some((70, true)), None]);
+}
+
+#[test]
+fn only_the_newest_resets_are_kept() {
+    let image = after_resets((1..=17).map(|epoch| reset(epoch, epoch.into(), false)).collect());
+    assert_eq!(missed(&image, Some(0), 100), Some((2, false)));
+}
+
+#[test]
+fn a_reset_is_refused_after_its_epoch_a_promotion_or_an_upload_of_its_records() {
+    let image = after_resets(vec![reset(10, 100, true)]);
+    refuse(&image, reset(10, 0, true));
+    refuse(&accept(&image, vec![set_mirror(1, MirrorState::Promoted).into()]), reset(11, 0, true));
+    let contents = Some(RemoteContents { end_offset: 120, ..RemoteContents::default() });
+    let head = RestoreHead { partition: KEY.into(), head: RemoteHead { contents, ..RemoteHead::default() } };
+    let image = accept(&image, vec![head.into()]);
+    refuse(&image, reset(11, 119, false));
+    accept(&image, vec![reset(11, 120, false)]);
+}
+
+#[test]
+fn resets_are_in_snapshots_outlast_a_promotion_and_end_with_their_topic() {
+    let image = after_resets(vec![reset(10, 100, true)]);
+    let image = accept(&image, vec![set_mirror(1, MirrorState::Promoted).into(), remove_link()]);
+    let image = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap();
+    assert_eq!(missed(&image, Some(9), 50), Some((100, true)));
+    assert_eq!(accept(&image, vec![DeleteTopic::new(ORDERS).into()]).mirror_resets(KEY), None);
 }
 
 #[test]

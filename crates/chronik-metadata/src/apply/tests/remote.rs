@@ -239,3 +239,27 @@ fn image_that_has_stopped_using_remote_storage_encodes_as_if_it_never_had() {
     let image = accept(&image, vec![locate("").into()]);
     assert_eq!(image.encode_snapshot(), orders().skip(image.applied_index(), Term(3)).encode_snapshot());
 }
+
+#[test]
+fn commands_that_assume_other_tiering_than_the_config_change_only_the_start() {
+    let tiering = |value: &str| {
+        SetConfig::new(
+            &ConfigResource::Topic("orders".into()),
+            "remote.storage.enable",
+            Some(value.to_owned()),
+        )
+    };
+    let (untier, abandon) =
+        (SetLogStart { is_tiered: false, ..set_start(5) }, CommitRemote { contents: None, ..commit(2, 0) });
+    let earlier = accept(&uploaded(), vec![tiering("true").into(), set_start(0).into()]);
+    assert!(!head(&change(&earlier, untier)).is_tiered);
+
+    let image = accept(&earlier, vec![SetFormatVersion::new(GUARANTEE_FORMAT).into()]);
+    let image = change(&image, untier);
+    assert_eq!((head(&image).is_tiered, head(&image).start_offset), (true, 5));
+    ignore(&image, abandon.clone());
+
+    let image = accept(&image, vec![tiering("false").into(), untier.into()]);
+    assert!(!head(&change(&image, set_start(6))).is_tiered);
+    assert_eq!(head(&change(&image, abandon)).contents, None);
+}
