@@ -2,7 +2,7 @@
 //! code: change a rule here first. Comments name the functions that a step stands for.
 //!
 //! Only the number of records is bounded. Any wait may time out, and any broker may be fenced. A fault takes effect
-//! when its broker registers. Metadata changes are atomic, and so are an election and its reports, because logs do not
+//! when its broker registers. With [`Variant::Kill`], only the faults are restricted, and no loss is allowed. Metadata changes are atomic, and so are an election and its reports, because logs do not
 //! change without a leader and a registration removes a report.
 //!
 //! Gaps, retention, compaction, reassignments, the return of an old disk and liveness are not modelled.
@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 use std::iter::successors;
 
 use Role::{Elr, Isr, Leader, Out};
-use Variant::{Flush, Toggle, Unclean, Undo, VolatileCache};
+use Variant::{Flush, Kill, Toggle, Unclean, Undo, VolatileCache};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Property {
@@ -39,7 +39,11 @@ enum Variant {
     Unclean,
     /// One power loss can also lose synced records. Only [`Property::Kept`] is checked.
     VolatileCache,
+    /// A killed replica may return with any prefix of its log. Faults and timeouts stay within the guarantee's budget.
+    Kill,
     // The alternatives that ADR 94 rejects.
+    TrustAfterKill,
+    FirstReportWins,
     LongestWins,
     NoBase,
     ReportWithoutSync,
@@ -87,6 +91,8 @@ struct Replica {
     /// Whether its registration file lists the topic, so that it acknowledges only synced records.
     flushes: bool,
     is_rebooted: bool,
+    /// Whether it has lost data, and has neither led nor joined the ISR since. Set only with [`Variant::Kill`].
+    is_damaged: bool,
 }
 
 impl Replica {
@@ -134,7 +140,12 @@ impl State {
     fn key(&self) -> u128 {
         let mut keys = self.replicas.map(|it| {
             let flags = (it.role as u8) << 2 | u8::from(it.flushes) << 1 | u8::from(it.is_rebooted);
-            u32::from_le_bytes([it.log, it.synced, it.before_truncation, flags])
+            u32::from_le_bytes([
+                it.log,
+                it.synced,
+                it.before_truncation,
+                flags << 1 | u8::from(it.is_damaged),
+            ])
         });
         keys.sort_unstable();
         let flags =
@@ -163,8 +174,22 @@ impl Model {
         self.variants.contains(&variant)
     }
 
-    /// `handle_lost_records` and `lose_replica`: replica `i` registers with `log`; `None` is an empty disk.
-    fn register(&self, state: &mut State, i: usize, log: Option<Log>) {
+    /// Whether faults of these replicas, one bit each, stay within the budget. Earlier faults count as damaged members,
+    /// and as members that are missing from the minimum ISR.
+    fn allows_faults(&self, state: &State, faulty: u8) -> bool {
+        let members = state.replicas.iter().enumerate().filter(|(_, it)| it.role != Out);
+        let count = members.filter(|(i, it)| faulty >> i & 1 == 1 || it.is_damaged).count();
+        !self.has(Kill) || count < self.min_isr.min(state.count(Elr)).into()
+    }
+
+    /// Replica `i` registers after a power loss with `log`; `None` is an empty disk.
+    fn reboot(&self, state: &mut State, i: usize, log: Option<Log>) {
+        state.replicas[i].is_damaged = self.has(Kill);
+        self.register(state, i, log, state.replicas[i].flushes);
+    }
+
+    /// `distrust_replica` if it `keeps_place`, and otherwise `lose_replica`.
+    fn register(&self, state: &mut State, i: usize, log: Option<Log>, keeps_place: bool) {
         let is_last = state.count(Elr) == 1;
         let replica = &mut state.replicas[i];
         replica.log = log.unwrap_or(0);
@@ -172,8 +197,8 @@ impl Model {
         if replica.role == Out {
             return;
         }
-        state.fault_count = self.min_isr.min(state.fault_count + 1);
-        if log.is_some() && (replica.flushes || is_last) {
+        state.fault_count = self.min_isr.min(state.fault_count + u8::from(!self.has(Kill)));
+        if log.is_some() && (keeps_place || is_last) {
             replica.is_rebooted |= !is_last;
             replica.role = if replica.role == Leader { Isr } else { replica.role };
             state.is_recovering |= is_last;
@@ -187,19 +212,38 @@ impl Model {
         state.is_recovering |= is_last || is_last_rebooted;
     }
 
-    fn common_steps(&self, state: &State, i: usize, step: &mut Step<'_>) {
-        let replica = state.replicas[i];
+    fn fault_steps(&self, state: &State, i: usize, step: &mut Step<'_>) {
+        let (replica, may_lose_data) = (state.replicas[i], self.allows_faults(state, 1 << i));
+        for log in
+            prefixes(replica.log).filter(|log| self.has(Kill) && (may_lose_data || *log == replica.log))
+        {
+            step("is killed", None, &|next| {
+                next.replicas[i].is_damaged |= log != replica.log;
+                if self.has(Variant::TrustAfterKill) {
+                    (next.replicas[i].log, next.replicas[i].synced) = (log, replica.synced & log);
+                } else {
+                    self.register(next, i, Some(log), true);
+                }
+            });
+        }
+        if !may_lose_data {
+            return;
+        }
         for log in prefixes(replica.log).chain(prefixes(replica.before_truncation)) {
             if contains(log, replica.synced) {
-                step("loses power", None, &|next| self.register(next, i, Some(log)));
+                step("loses power", None, &|next| self.reboot(next, i, Some(log)));
             } else if self.has(VolatileCache) && !state.has_cache_failed {
                 step("loses its cache", None, &|next| {
                     next.has_cache_failed = true;
-                    self.register(next, i, Some(log));
+                    self.reboot(next, i, Some(log));
                 });
             }
         }
-        step("is emptied", None, &|next| self.register(next, i, None));
+        step("is emptied", None, &|next| self.reboot(next, i, None));
+    }
+
+    fn common_steps(&self, state: &State, i: usize, step: &mut Step<'_>) {
+        let replica = state.replicas[i];
         if replica.flushes {
             step("syncs", None, &|next| next.replicas[i].sync());
         }
@@ -242,10 +286,24 @@ impl Model {
             state.before_recovery = state.appended;
         }
         (state.replicas[i].role, state.replicas[i].is_rebooted) = (Leader, false);
+        state.replicas[i].is_damaged = false;
         state.epoch_start = winner.log;
         if self.has(VolatileCache) {
             state.owed &= winner.log;
         }
+    }
+
+    /// `rebooted_winner`. A member that has been fenced since its report misses the wait, and so may have more.
+    fn may_win(&self, state: &State, i: usize, reported: u8) -> bool {
+        let (mut compared_count, mut late) = (0, 0);
+        for (j, member) in state.replicas.iter().enumerate().filter(|(_, it)| it.role != Out) {
+            let is_compared =
+                reported >> j & 1 == 1 && member.is_rebooted && member.log <= state.replicas[i].log;
+            compared_count += u8::from(is_compared);
+            late |= u8::from(!is_compared) << j;
+        }
+        let wanted_count = if self.has(Variant::FirstReportWins) { 1 } else { self.min_isr.max(2) };
+        wanted_count.min(state.count(Elr)) <= compared_count || self.allows_faults(state, late)
     }
 
     /// `elections::elect` and `requested_elections`.
@@ -276,9 +334,8 @@ impl Model {
                         self.elect(next, i, reported);
                     });
                 }
-            } else if replica.is_rebooted && !state.is_recovering {
-                // `rebooted_winner`. Any other member may have been fenced since its report, and so may have more.
-                step("wins after a reboot", None, &|next| self.elect(next, i, reported));
+            } else if replica.is_rebooted && !state.is_recovering && self.may_win(state, i, reported) {
+                step("wins among members", None, &|next| self.elect(next, i, reported));
             }
         }
         for reported in (0..8).filter(|_| self.has(Unclean)) {
@@ -324,6 +381,7 @@ impl Model {
             if replica.role < Isr && has_caught_up && !state.is_recovering {
                 step("joins the ISR", None, &|next| {
                     (next.replicas[i].role, next.replicas[i].is_rebooted) = (Isr, false);
+                    next.replicas[i].is_damaged = false;
                     if self.min_isr <= next.count(Isr) {
                         next.replicas.iter_mut().for_each(|it| it.is_rebooted &= it.role != Elr);
                         next.replace_role(Elr, Out);
@@ -364,6 +422,7 @@ impl Model {
                     );
                 }
             };
+            self.fault_steps(state, i, step);
             self.common_steps(state, i, step);
             match state.leader() {
                 None => self.election_steps(state, i, step),
@@ -434,6 +493,19 @@ fn rules_hold_within_small_bounds() {
 }
 
 #[test]
+fn kills_lose_no_record_within_the_budget() {
+    for min_isr in [1, 2, 3] {
+        assert_eq!(search(2, min_isr, &[Kill]), None);
+    }
+}
+
+#[test]
+fn trust_in_a_killed_replica_can_lose_a_committed_record() {
+    assert_eq!(search(1, 2, &[Kill, Variant::TrustAfterKill]), Some(Property::Safe));
+    assert_eq!(search(1, 2, &[Kill, Variant::FirstReportWins]), Some(Property::Safe));
+}
+
+#[test]
 #[ignore = "it takes minutes; the long tier runs it"]
 fn rules_hold_within_full_bounds() {
     for min_isr in [1, 2] {
@@ -443,6 +515,7 @@ fn rules_hold_within_full_bounds() {
         assert_eq!(search(2, min_isr, &[Undo, Unclean]), None);
         assert_eq!(search(2, min_isr, &[Flush, Undo, Unclean]), None);
         assert_eq!(search(3, min_isr, &[Flush, VolatileCache]), None);
+        assert_eq!(search(3, min_isr + 1, &[Kill]), None);
     }
 }
 
