@@ -128,6 +128,7 @@ pub struct LogDirs {
     full_change_count: AtomicU64,
     is_placement_incomplete: AtomicBool,
     was_blank: bool,
+    were_closed: bool,
     /// Held while a temporary file has its name.
     temporary_name: Mutex<()>,
 }
@@ -148,6 +149,7 @@ impl LogDirs {
             full_change_count: AtomicU64::new(0),
             is_placement_incomplete: AtomicBool::new(false),
             was_blank: false,
+            were_closed: true,
             temporary_name: Mutex::default(),
             shared,
         }
@@ -167,6 +169,11 @@ impl LogDirs {
     /// Whether nothing on disk showed at startup which logs the broker has had.
     pub const fn was_blank(&self) -> bool {
         self.was_blank
+    }
+
+    /// Whether each directory with logs had the checkpoint of a graceful shutdown at startup, which gives their lengths.
+    pub const fn were_closed(&self) -> bool {
+        self.were_closed
     }
 
     pub(crate) fn online(&self) -> impl Iterator<Item = &Arc<LogDir>> {

@@ -63,6 +63,7 @@ impl LogDirs {
             match found.and_then(|(id, identity)| dirs.open_one(path, id, identity, &known, now)) {
                 Ok(listing) => {
                     for task in listing.tasks {
+                        dirs.were_closed &= task.prior.clean;
                         copies.entry(task.partition.clone()).or_default().push(task);
                     }
                     missing.extend(listing.missing);

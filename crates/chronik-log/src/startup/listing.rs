@@ -75,8 +75,14 @@ pub(crate) fn open(
     for corrupt in &loaded.corrupt {
         tracing::warn!(path = %corrupt.display(), "the checkpoint is corrupt; recovering its state from the logs");
     }
+    let mut journals: Vec<u64> =
+        entries.iter().filter_map(|entry| journal::parse_name(&entry.name)).collect();
+    journals.sort_unstable();
+    // Only a checkpoint replaces the first journal.
+    let had_checkpoint = !loaded.corrupt.is_empty() || journals.first().is_some_and(|first| 1 < *first);
     // Without a checkpoint the logs' previous lengths are unknown, so assume data loss.
-    if loaded.checkpoint.is_none() && !loaded.corrupt.is_empty() {
+    if loaded.checkpoint.is_none() && had_checkpoint {
+        tracing::warn!(dir = %path.display(), "the checkpoint is lost, so the logs may lack records");
         shared.report_data_loss();
     }
     let read_kafka = |name| {
@@ -90,7 +96,7 @@ pub(crate) fn open(
     let was_opened_by_kafka = loaded.checkpoint.as_ref().is_some_and(|checkpoint| {
         checkpoint.clean && is_ahead_of_checkpoint(&kafka_log_start, &kafka_high_watermark, checkpoint)
     });
-    let is_first_startup = loaded.checkpoint.is_none() && loaded.corrupt.is_empty();
+    let is_first_startup = loaded.checkpoint.is_none() && !had_checkpoint;
     let has_kafka_files = !kafka_high_watermark.is_empty()
         || entries.iter().any(|entry| entry.name == names::KAFKA_META_PROPERTIES);
     let is_written_by_kafka = was_opened_by_kafka || is_first_startup && has_kafka_files;
@@ -110,7 +116,7 @@ pub(crate) fn open(
         (true, false) => LastWriter::Kafka,
         (false, _) => LastWriter::Chronik,
     };
-    let mut generation = loaded.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.generation);
+    let known_generation = loaded.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.generation);
     let checkpoint = loaded.checkpoint.filter(|_| !was_opened_by_kafka).unwrap_or_default();
     let boot_id = &shared.options.boot_id;
     let rebooted = boot_id.is_empty() || checkpoint.boot_id != *boot_id;
@@ -123,14 +129,7 @@ pub(crate) fn open(
     let mut checkpointed: BTreeMap<String, PartitionCheckpoint> =
         checkpoint.partitions.into_iter().map(|entry| (entry.partition.to_string(), entry)).collect();
     let mut journal_entries: BTreeMap<String, Vec<JournalEntry>> = BTreeMap::new();
-    let mut journals = Vec::new();
-    let known_generation = generation;
-    for entry in &entries {
-        let Some(found) = journal::parse_name(&entry.name) else { continue };
-        journals.push(found);
-        generation = generation.max(found);
-    }
-    journals.sort_unstable();
+    let generation = journals.iter().copied().fold(known_generation, u64::max);
     // The partitions whose files are known to have existed at the end of the previous process.
     let (mut expected, mut deleted) = (BTreeMap::new(), BTreeSet::new());
     for &found in journals.iter().filter(|&&found| known_generation <= found) {

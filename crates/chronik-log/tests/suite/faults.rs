@@ -293,6 +293,9 @@ fn kip_966_startup_reports_whether_records_were_lost() {
         check(!clean, "a flipped bit after the checkpoint", &|disk| {
             disk.corrupt(&last(disk), 70, 0x10).unwrap();
         });
+        check(true, "a deleted checkpoint", &|disk| {
+            disk.remove_file(&dir().join("chronik-checkpoint")).unwrap()
+        });
         check(true, "both checkpoints", &|disk| {
             for name in ["chronik-checkpoint", "chronik-checkpoint.recent"] {
                 if disk.exists(&dir().join(name)).unwrap() {
