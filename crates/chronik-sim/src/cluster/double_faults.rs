@@ -52,10 +52,6 @@ pub enum DoubleFault {
     ///
     /// REPL-2 allows an in-sync replica that was truncated to lag.
     EarlierCopyLeads,
-    /// A node is killed, and loses a log's newest segment before a checkpoint has listed it.
-    ///
-    /// If recovery finds no trace of the segment, the history ends, because committed records may be lost.
-    ShortenedAfterKill,
     /// The followers have not fetched some records when their leader loses their segment.
     ///
     /// If that leader accepts the loss of only uncommitted records, the history ends, because it takes their retries for
@@ -113,13 +109,12 @@ pub enum DoubleFault {
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 17] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
         Self::LostMarker,
         Self::EarlierCopyLeads,
-        Self::ShortenedAfterKill,
         Self::UnreplicatedGap,
         Self::UndoneUntiering,
         Self::LostFirstSegments,
@@ -148,7 +143,7 @@ impl DoubleFault {
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::UndoneRemoval => plan.cuts_power,
             Self::EarlierCopyLeads => plan.link.is_some(),
-            Self::ShortenedAfterKill | Self::UnreplicatedGap => plan.deletes_files,
+            Self::UnreplicatedGap => plan.deletes_files,
             Self::UndoneUntiering | Self::RetryOfSkippedBatch => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,
@@ -170,7 +165,7 @@ impl DoubleFault {
             | Self::UnreplicatedGap
             | Self::UndoneUntiering => 2,
             Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,
-            Self::ShortenedAfterKill | Self::SameSkippedIds => 20,
+            Self::SameSkippedIds => 20,
             Self::DivergedTable => 30,
             Self::LostRecords => 95,
         }
@@ -321,9 +316,7 @@ mod tests {
 
     #[test]
     fn measured_counts_pass_and_three_times_as_many_fail() {
-        for (fault, count) in [(DoubleFault::ShortenedAfterKill, 76), (DoubleFault::SameSkippedIds, 43)] {
-            assert_eq!(excess(fault, count, 3_000), None);
-            assert!(excess(fault, 3 * count, 3_000).is_some(), "{fault:?}");
-        }
+        assert_eq!(excess(DoubleFault::SameSkippedIds, 43, 3_000), None);
+        assert!(excess(DoubleFault::SameSkippedIds, 3 * 43, 3_000).is_some());
     }
 }

@@ -1,4 +1,5 @@
-//! Deletes a replica's directory, one of its segments or another of its files, on a stopped or a running node.
+//! Deletes a replica's directory, one of its segments or another of its files, on a stopped or a running node. A stopped
+//! one may also lose the end of its last segment.
 //!
 //! Under load, this stays within the durability guarantee. Once the cluster has converged, the last in-sync replica of a
 //! partition loses files too, while the other replicas are stopped with all its records.
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_broker::Clock as _;
-use chronik_disk::{Crash, Disk as _, SimDisk};
+use chronik_disk::{Crash, Disk as _, OpenMode, SimDisk};
 use chronik_log::Log;
 use chronik_metadata::{MetadataImage, PartitionImage, PartitionKey};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -51,17 +52,25 @@ enum Target {
     LastSegment,
     /// An index, a producer snapshot, the leader epochs or the topic id.
     OtherFile,
+    /// The end of the last segment, from any byte on.
+    Tail,
 }
 
 impl Target {
-    const ALL: [Self; 5] =
-        [Self::Directory, Self::FirstSegment, Self::MiddleSegment, Self::LastSegment, Self::OtherFile];
+    const ALL: [Self; 6] = [
+        Self::Directory,
+        Self::FirstSegment,
+        Self::MiddleSegment,
+        Self::LastSegment,
+        Self::OtherFile,
+        Self::Tail,
+    ];
 }
 
 /// The deletions that took place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MissingFileCounts {
-    /// The deletions of directories, of first, middle and last segments, and of other files.
+    /// The deletions of directories, of first, middle and last segments, of other files and of tails.
     pub targets: [u64; Target::ALL.len()],
     /// The deletions on a running node.
     pub running: u64,
@@ -102,8 +111,6 @@ struct Damaged {
     topic_id: TopicId,
     /// The other replicas had the records up to here.
     end: Offset,
-    /// The base offset of the newest segment, if that was deleted and the node has not noticed it yet.
-    unnoticed_from: Option<Offset>,
     /// The first lost offset, if it is known. A log no longer lists a gap that it has accepted.
     lost_from: Option<Offset>,
     /// Until then, a running node may not have noticed that an index is missing.
@@ -155,11 +162,6 @@ impl MissingFiles {
     }
 }
 
-/// Whether a log has no record of the segment with a base offset. Its start offset may be within that segment.
-fn ends_before(log: &Log, base_offset: Offset) -> bool {
-    log.log_end_offset() <= base_offset.max(log.log_start_offset())
-}
-
 /// The non-empty segments of a partition on a disk, in order.
 fn segments_of(disk: &SimDisk, name: &TopicPartition) -> Vec<PathBuf> {
     let (mut found, name) = (segments(disk), name.to_string());
@@ -180,6 +182,12 @@ fn delete(disk: &SimDisk, segments: &[PathBuf], target: Target, rng: &mut Rng) -
         Target::FirstSegment | Target::MiddleSegment => (Target::FirstSegment, segments.first()?),
         Target::LastSegment => (Target::LastSegment, segments.last()?),
         Target::OtherFile => (Target::OtherFile, others.get(rng.index(others.len()))?),
+        Target::Tail => {
+            let file = disk.open(segments.last()?, OpenMode::ReadWrite).ok()?;
+            file.truncate(rng.below(file.len_bytes().ok()?)).ok()?;
+            drop(file.sync_data());
+            return Some((Target::Tail, segments.last()?.clone()));
+        }
         Target::Directory => {
             drop(disk.remove_dir_all(dir).and_then(|()| disk.sync_dir(dir.parent().unwrap_or(dir))));
             return Some((Target::Directory, dir.to_owned()));
@@ -197,11 +205,7 @@ fn delete(disk: &SimDisk, segments: &[PathBuf], target: Target, rng: &mut Rng) -
 impl World {
     /// Follows the repair of a log, or deletes files under load. Called at each periodic check.
     pub(super) fn advance_missing_files(&mut self) {
-        if let Some(damaged) = &mut self.missing.damaged {
-            if let Some(log) = damaged.log_on(&self.nodes[damaged.node]) {
-                damaged.unnoticed_from.take_if(|base| log.hole().is_some() || ends_before(&log, *base));
-            }
-            let damaged = damaged.clone();
+        if let Some(damaged) = self.missing.damaged.clone() {
             return self.follow_repair(&damaged);
         }
         let is_quiet = self.plan.remote.as_ref().is_some_and(|remote| remote.is_quiet);
@@ -256,15 +260,7 @@ impl World {
                 // Few logs have a middle segment, so those are preferred.
                 let weight = segments_of(&self.nodes[node].disk, &name).len().min(WEIGHT_MAX);
                 let (topic_id, end) = (topic.id, Offset::ZERO);
-                let damaged = Damaged {
-                    node,
-                    name,
-                    topic_id,
-                    end,
-                    unnoticed_from: None,
-                    lost_from: None,
-                    scrubbed_at_ms: 0,
-                };
+                let damaged = Damaged { node, name, topic_id, end, lost_from: None, scrubbed_at_ms: 0 };
                 candidates.extend(std::iter::repeat_n(damaged, weight));
             }
         }
@@ -279,7 +275,11 @@ impl World {
     }
 
     fn delete_files(&mut self, damaged: Damaged, targets: &[Target]) {
-        let target = targets[self.missing.rng.index(targets.len())];
+        let is_running = self.nodes[damaged.node].process.is_some();
+        let target = match targets[self.missing.rng.index(targets.len())] {
+            Target::Tail if is_running => Target::LastSegment,
+            target => target,
+        };
         let is_last = self.newest_image().is_none_or(|image| {
             damaged
                 .state(&image)
@@ -290,7 +290,7 @@ impl World {
         let Some((target, path)) = delete(&node.disk, &segments, target, &mut self.missing.rng) else {
             return;
         };
-        let (counts, is_running) = (&mut self.counts.missing_files, node.process.is_some());
+        let counts = &mut self.counts.missing_files;
         self.trace.record(format_args!(
             "{} FAULT {target:?} {} is deleted on node {}, which is {}",
             self.now_ms,
@@ -301,30 +301,13 @@ impl World {
         counts.targets[target as usize] += 1;
         counts.running += u64::from(is_running);
         counts.last_in_sync += u64::from(is_last);
-        node.has_lost = true;
+        (node.has_lost, node.lost_file) = (true, Some(path.clone()));
         self.checkers.forget_new_replicas(node.id);
         let base_offset = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).map(Offset);
-        let unnoticed_from = base_offset.filter(|_| segments.last() == Some(&path));
         let lost_from = base_offset.filter(|_| segments.contains(&path));
         let is_hidden = is_running && target == Target::OtherFile;
         let scrubbed_at_ms = if is_hidden { self.now_ms + 2 * self.plan.scrub_ms } else { 0 };
-        self.missing.damaged = Some(Damaged { unnoticed_from, lost_from, scrubbed_at_ms, ..damaged });
-    }
-
-    /// Ends the history if a node that has just started was killed, and has no record of the newest segment that it lost.
-    pub(super) fn check_recovered_log(&mut self, position: usize) {
-        let node = &self.nodes[position];
-        if let Some(damaged) = self.missing.damaged.as_mut().filter(|damaged| damaged.node == position)
-            && let Some(base_offset) = damaged.unnoticed_from.take()
-            && node.was_killed
-            && let Some(log) = damaged.log_on(node)
-        {
-            let is_reported = node.process.as_ref().is_some_and(|process| process.logs.has_lost_records());
-            if !is_reported && ends_before(&log, base_offset) {
-                self.checkers.double_faults.recognize(DoubleFault::ShortenedAfterKill);
-                self.checkers.is_abandoned = true;
-            }
-        }
+        self.missing.damaged = Some(Damaged { lost_from, scrubbed_at_ms, ..damaged });
     }
 
     /// Whether the only in-sync replica of a mirror has lost records that were not committed, and that no running

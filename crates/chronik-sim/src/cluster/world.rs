@@ -596,7 +596,6 @@ impl World {
                 }
                 self.counts.registry.compacted_starts +=
                     u64::from(self.plan.registry.is_some() && has_compacted_schemas(node));
-                self.check_recovered_log(position);
                 for peer in (0..self.plan.node_count).filter(|peer| *peer != position) {
                     // The node connects to its peers at once, and they reconnect to it shortly afterwards.
                     self.at(now_ms + 1, Event::PeerTried { at: position, peer });
