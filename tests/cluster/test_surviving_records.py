@@ -72,6 +72,54 @@ def test_followers_keep_their_logs_if_the_leader_also_lacks_the_oldest_segments(
         assert fetched_again == []
 
 
+@pytest.mark.parametrize("are_followers_killed", [True, False], ids=["killed", "stopped"])
+def test_killed_leader_with_a_shortened_segment_costs_no_record(binary: Path, are_followers_killed: bool) -> None:
+    with Cluster(binary) as cluster:
+        cluster.start()
+        topic = TrackedTopic(cluster, MIN_ISR_2)
+        topic.write(100)
+        leader = topic.leader()
+        followers = [node for node in cluster.nodes if node is not leader]
+        [segment] = leader.segment_files(TOPIC, 0)
+        kept_bytes = segment.stat().st_size
+        topic.write(100)
+        if not are_followers_killed:
+            assert [node.stop() for node in followers] == [0, 0]
+        kill_together(*cluster.running())
+        os.truncate(segment, kept_bytes)
+        # The quorum needs the leader, so it is not fenced for being late.
+        boot(cluster, leader, followers[-1])
+        topic.check()
+
+
+@pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])
+@pytest.mark.parametrize("lost_segments", [slice(1), slice(None)], ids=["first", "all"])
+def test_last_leader_without_its_checkpoint_and_segments_costs_no_record(
+    binary: Path, is_killed: bool, lost_segments: slice
+) -> None:
+    with Cluster(binary) as cluster:
+        cluster.start()
+        topic = TrackedTopic(cluster, "min.insync.replicas=1", f"segment.bytes={MIB}")
+        topic.write(300, RECORD_BYTES)
+        leader = topic.leader()
+        # This leaves a checkpoint. The followers then leave the ISR without entering the ELR.
+        assert leader.stop() == 0
+        leader.start()
+        topic.await_in_sync()
+        leader = topic.leader()
+        assert [node.stop() for node in cluster.nodes if node is not leader] == [0, 0]
+        if is_killed:
+            leader.kill()
+        else:
+            assert leader.stop() == 0
+        segments = leader.segment_files(TOPIC, 0)[lost_segments]
+        files = [path for segment in segments for path in segment.parent.glob(f"{segment.stem}.*")]
+        for path in [*files, *leader.data_dir.glob("chronik-checkpoint*")]:
+            path.unlink()
+        cluster.start()
+        topic.check()
+
+
 @pytest.mark.needs("gcc")
 def test_intact_replicas_lead_if_all_are_killed_and_one_disk_is_emptied(binary: Path) -> None:
     with Cluster(binary) as cluster, contextlib.ExitStack() as faults:

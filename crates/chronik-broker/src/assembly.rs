@@ -127,7 +127,9 @@ impl Recovered {
         image_changed: impl Fn() + Send + Sync + 'static,
     ) -> Arc<Broker> {
         let Self { logs, registration_file, previous_registration, disk_epoch, on_failure } = self;
+        let was_graceful = registration_file.was_graceful() && logs.dirs().were_closed();
         let restart_state = RestartState {
+            was_graceful,
             previous_registration: previous_registration.clone(),
             is_first_incarnation: registration_file.is_first(),
             disk_epoch,
@@ -138,7 +140,7 @@ impl Recovered {
         };
         let broker = Broker::new(parts, logs, restart_state);
         if let Err(error) =
-            registration_file.begin(previous_registration.as_ref(), broker.cluster.incarnation)
+            registration_file.begin(previous_registration.as_ref(), was_graceful, broker.cluster.incarnation)
         {
             tracing::warn!(
                 "Cannot persist this node's incarnation. If the node stops before its registration \

@@ -2,9 +2,11 @@
 //!
 //! A broker stores its broker epoch next to its logs, and reports it when it registers again. It omits the epoch if the
 //! machine rebooted without a graceful shutdown: unsynced data is then lost, and the cluster must not trust this node's
-//! replicas (KIP-966). A process that was killed without a reboot has lost nothing, unless its disk failed or its logs
-//! are corrupt, in which case the file is invalidated first. A file that is missing, unreadable or from another
-//! registration counts as data loss.
+//! replicas (KIP-966). If its disk fails or its logs are corrupt, the file is invalidated. A file that is missing,
+//! unreadable or from another registration counts as data loss.
+//!
+//! A process that was killed without a reboot should have lost nothing, but has left no proof of that. The broker
+//! reports the epoch and the unclean exit, so its replicas lead only after a comparison of the logs (ADR 94).
 //!
 //! A process that exits while its registration is pending does not know its epoch, and the registration may be applied
 //! much later. Each process therefore persists its incarnation id before it registers, and the next process reports
@@ -75,6 +77,8 @@ struct Process {
     incarnation: Option<u128>,
     /// Whether the file was permanently invalidated, so that this process must not write it again.
     is_invalidated: bool,
+    /// Whether the previous process shut down gracefully.
+    was_graceful: bool,
     /// The last epoch that was persisted.
     epoch: Option<BrokerEpoch>,
     /// Whether the file has recorded a loss or a graceful shutdown in that epoch.
@@ -107,6 +111,12 @@ impl RegistrationFile {
         // A process that is killed between two writes leaves copies that differ in their incarnations.
         let agrees = |path: &Path| self.read_trusted(path).is_some_and(|copy| copy.epoch == own.epoch);
         self.copies.iter().all(|(path, is_known)| !is_known || agrees(path)).then_some(own)
+    }
+
+    /// Returns whether the previous process has recorded a graceful shutdown. It does so only after it has closed the
+    /// logs of all directories.
+    pub(crate) fn was_graceful(&self) -> bool {
+        self.read(&self.path).is_some_and(|record| record.is_clean)
     }
 
     /// Returns `None` if the file is missing, unreadable or incomplete.
@@ -174,9 +184,14 @@ impl RegistrationFile {
 
     /// Records that this incarnation has started, before it registers with `previous`. Also clears the graceful
     /// shutdown flag, because the process may write to its logs even if it cannot persist its registration.
-    pub fn begin(&self, previous: Option<&PreviousRegistration>, incarnation: u128) -> io::Result<()> {
+    pub fn begin(
+        &self,
+        previous: Option<&PreviousRegistration>,
+        was_graceful: bool,
+        incarnation: u128,
+    ) -> io::Result<()> {
         let mut process = self.process.lock();
-        process.incarnation = Some(incarnation);
+        (process.incarnation, process.was_graceful) = (Some(incarnation), was_graceful);
         match previous.filter(|_| !process.is_invalidated) {
             Some(previous) => self.write(previous.clone().followed_by(Some(incarnation)), false),
             // There is nothing to invalidate, and the next process must also find no file.
@@ -191,14 +206,16 @@ impl RegistrationFile {
     }
 
     /// Records a graceful shutdown under `epoch`, or under the previous registration if this process never had one
-    /// confirmed.
+    /// confirmed. An unclean exit stays in the file until a registration has reported it.
     pub fn end(&self, epoch: Option<BrokerEpoch>) -> io::Result<()> {
         if let Some(epoch) = epoch {
             return self.persist(epoch, true);
         }
         let process = self.process.lock();
         match self.previous() {
-            Some(registration) if !process.is_invalidated => self.write(registration, true),
+            Some(registration) if process.was_graceful && !process.is_invalidated => {
+                self.write(registration, true)
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -427,7 +444,7 @@ mod tests {
         let (_, on) = machine();
         let begin = |boot: &str, incarnation: u128| {
             let record = on(boot);
-            record.begin(record.previous().as_ref(), incarnation).unwrap();
+            record.begin(record.previous().as_ref(), record.was_graceful(), incarnation).unwrap();
             record
         };
         let known = |epoch: i64, incarnations: &[u128]| {
@@ -439,12 +456,14 @@ mod tests {
         first.end(Some(BrokerEpoch(7))).unwrap();
         assert!(!on("b").is_first());
         assert_eq!(on("b").previous(), known(7, &[1]), "it may have been registered again");
+        begin("b", 1).end(None).unwrap();
+        assert_eq!(on("c").previous(), known(7, &[1, 1]), "it shut down gracefully");
         begin("b", 2);
         let third = begin("b", u128::MAX);
-        assert_eq!(on("b").previous(), known(7, &[1, 2, u128::MAX]));
+        assert_eq!(on("b").previous(), known(7, &[1, 1, 2, u128::MAX]));
         assert_eq!(on("c").previous(), None, "the reboot may have lost the last incarnation's writes");
         third.end(None).unwrap();
-        assert_eq!(on("c").previous(), known(7, &[1, 2, u128::MAX]), "it shut down gracefully");
+        assert!(!on("b").was_graceful(), "no registration has reported that the second process was killed");
         third.persist(BrokerEpoch(9), false).unwrap();
         assert_eq!(on("b").previous(), known(9, &[u128::MAX]));
         for incarnation in 0..100 {
@@ -452,12 +471,12 @@ mod tests {
         }
         let last: Vec<u128> = (36..100).collect();
         assert_eq!(on("b").previous(), known(9, &last));
-        on("b").begin(None, 3).unwrap();
+        on("b").begin(None, false, 3).unwrap();
         assert_eq!(on("b").previous(), None, "its logs were found corrupt");
         let failing = on("b");
         failing.persist(BrokerEpoch(11), false).unwrap();
         failing.invalidate_permanently().unwrap();
-        failing.begin(known(11, &[]).as_ref(), 3).unwrap();
+        failing.begin(known(11, &[]).as_ref(), true, 3).unwrap();
         failing.end(None).unwrap();
         assert_eq!(on("b").previous(), None);
     }
@@ -471,13 +490,13 @@ mod tests {
             change(on("a")).unwrap();
             disk.operation_count() - before
         };
-        let begin_count = operations_of(&|file| file.begin(None, 3));
+        let begin_count = operations_of(&|file| file.begin(None, false, 3));
         assert_eq!((on("a").previous(), on("a").disk_incarnations()), (None, vec![3]));
         // It also checks whether the file exists.
         assert!(begin_count <= operations_of(&|file| file.invalidate()) + 1);
     }
 
-    /// A restart without a reboot is clean, even on a full disk (KIP-966).
+    /// A restart without a reboot loses no data, even on a full disk (KIP-966).
     #[test]
     fn incarnations_are_recorded_on_a_full_disk() {
         let (disk, on) = machine();
@@ -487,7 +506,7 @@ mod tests {
             let record = on("a");
             let previous = record.previous().unwrap();
             assert_eq!(previous.epoch, BrokerEpoch(7 + registration / 70));
-            record.begin(Some(&previous), u128::MAX).unwrap();
+            record.begin(Some(&previous), false, u128::MAX).unwrap();
             if registration == 69 {
                 record.persist(BrokerEpoch(8), false).expect("the record is shorter now");
             }
@@ -538,7 +557,7 @@ mod tests {
         on("").persist(BrokerEpoch(9), false).unwrap();
         assert_eq!(epoch(&on("")), None, "the boot id is unknown");
         on("a").persist(BrokerEpoch(11), false).unwrap();
-        on("a").begin(on("a").previous().as_ref(), 12).unwrap();
+        on("a").begin(on("a").previous().as_ref(), false, 12).unwrap();
         let contents = disk.read_file(&Path::new(DIR).join(FILE)).unwrap();
         for len in 0..contents.len() - 1 {
             disk.replace_file(&Path::new(DIR).join(FILE), &contents[..len]).unwrap();

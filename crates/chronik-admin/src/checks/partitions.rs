@@ -45,7 +45,8 @@ fn report_waiting(waiting: &[TopicPartition]) -> Option<Finding> {
             abbreviated_list(several)
         ),
     };
-    let advice = "start all replicas: after a power loss, an election waits up to 30 s to compare their logs";
+    let advice =
+        "start all replicas: after an unclean exit, an election waits up to 30 s to compare their logs";
     Some(Finding::error(CHECK, sentence).advise(advice).about(first(waiting)))
 }
 

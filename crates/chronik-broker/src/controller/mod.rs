@@ -71,6 +71,8 @@ const CHECK_MS: u64 = 50;
 pub(crate) struct RestartState {
     /// The registration under which the logs were last written, unless they may have lost records since.
     pub(crate) previous_registration: Option<PreviousRegistration>,
+    /// Whether the previous process shut down gracefully, and its checkpoints show that too.
+    pub(crate) was_graceful: bool,
     /// Whether this node has never been registered with these log directories.
     pub(crate) is_first_incarnation: bool,
     /// The last broker epoch recorded in these log directories, even if records were lost since.

@@ -119,6 +119,7 @@ impl Controller {
             let previous = self.previous_registration();
             registration.previous_broker_epoch =
                 Some(previous.map_or(UNKNOWN_EPOCH, |registration| registration.epoch.get()));
+            registration.is_after_unclean_exit = !self.restart_state.was_graceful;
             let incarnations = previous.iter().flat_map(|registration| &registration.incarnations);
             registration.previous_incarnations = incarnations.copied().map(Into::into).collect();
             registration.disk_epoch = self.restart_state.disk_epoch.map(BrokerEpoch::get);

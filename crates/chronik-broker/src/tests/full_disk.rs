@@ -91,7 +91,9 @@ fn the_registration_file_records_a_new_incarnation_with_the_disk_quota_exceeded(
     let record = RegistrationFile::new(Arc::new(Quota(disk.clone())), Path::new("/data"), "boot".to_owned());
     record.persist(BrokerEpoch(7), true).unwrap();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
-    record.begin(record.previous().as_ref(), 1).expect("the file is overwritten in place");
+    record
+        .begin(record.previous().as_ref(), record.was_graceful(), 1)
+        .expect("the file is overwritten in place");
 }
 
 /// Once a process has recorded its start or its registration, a power loss must not bring back the clean shutdown that
@@ -107,12 +109,12 @@ fn a_registration_file_overwritten_in_place_never_reports_a_stale_clean_shutdown
         on("a").persist(BrokerEpoch(7), true).unwrap();
         for incarnation in 0..seed % 70 {
             let record = on("a");
-            record.begin(record.previous().as_ref(), u128::from(incarnation)).unwrap();
+            record.begin(record.previous().as_ref(), record.was_graceful(), u128::from(incarnation)).unwrap();
             record.end(None).unwrap();
         }
         disk.set_capacity_bytes(Some(disk.used_bytes()));
         let record = on("b");
-        record.begin(record.previous().as_ref(), u128::MAX).unwrap();
+        record.begin(record.previous().as_ref(), record.was_graceful(), u128::MAX).unwrap();
         let is_registering = seed % 3 == 0;
         if is_registering {
             disk.stop_after(seed / 3 % 8);

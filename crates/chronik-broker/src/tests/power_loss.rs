@@ -1,12 +1,12 @@
-//! What a replica syncs before the cluster relies on it across a power loss (ADR 94).
+//! What a replica syncs before the cluster relies on it across a power loss, and which exits leave it trusted (ADR 94).
 
 use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::{Crash, Disk as _};
 use chronik_metadata::{
-    ConfigResource, CreateTopic, DeleteTopic, FenceBroker, LogReport, RECOVERY_FORMAT, SetConfig,
-    SetFormatVersion, SetPartitionLeader, UpdateIsr,
+    ConfigResource, CreateTopic, DeleteTopic, FenceBroker, GUARANTEE_FORMAT, LogReport, RECOVERY_FORMAT,
+    SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
 use chronik_types::{BrokerEpoch, NodeId, Offset, TopicId};
 
@@ -44,6 +44,28 @@ fn is_in_sync_after_power_loss(fixture: Fixture, deletes_segment: bool) -> bool 
     let unknown = PreviousRegistration { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
     let image = stopped.start_unregistered(Some(unknown)).register().image();
     image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().isr.contains(&NODE)
+}
+
+#[test]
+fn replica_is_trusted_only_after_a_graceful_shutdown_with_its_checkpoint() {
+    for (is_killed, deleted, is_member, is_trusted) in [
+        (false, None, true, true),
+        (true, None, true, false),
+        (false, Some(".kafka_cleanshutdown"), true, false),
+        (false, Some("chronik-checkpoint"), false, false),
+    ] {
+        let fixture = follower(GUARANTEE_FORMAT);
+        let epoch = fixture.broker.cluster.registered_epoch().unwrap();
+        let stopped = if is_killed { fixture.crash(Crash::Process) } else { fixture.shut_down() };
+        if let Some(name) = deleted {
+            stopped.disk.remove_file(&Path::new(LOG_DIR).join(name)).unwrap();
+        }
+        let previous = PreviousRegistration { epoch, incarnations: Vec::new() };
+        let image = stopped.start_unregistered(Some(previous)).register().image();
+        let state = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap();
+        let stays = state.isr.contains(&NODE);
+        assert_eq!((stays, stays && state.rebooted.is_empty()), (is_member, is_trusted), "{deleted:?}");
+    }
 }
 
 #[test]

@@ -4,9 +4,9 @@
 use std::sync::{Arc, mpsc};
 
 use chronik_metadata::{
-    AssignPartition, Command, CommandBatch, CreateTopic, Endpoint, EpochStart, FenceBroker, InMemoryMetadata,
-    KeepSyncedReplicas, MetadataLog as _, RegisterBroker, ReportLog, SetFormatVersion, SetPartitionLeader,
-    UnfenceBroker, UpdateIsr,
+    AssignPartition, Command, CommandBatch, CreateTopic, Endpoint, EpochStart, FenceBroker, GUARANTEE_FORMAT,
+    InMemoryMetadata, KeepSyncedReplicas, MetadataLog as _, RegisterBroker, ReportLog, SetFormatVersion,
+    SetPartitionLeader, UnfenceBroker, UpdateIsr,
 };
 use chronik_types::{PartitionIndex, TopicId};
 
@@ -18,12 +18,13 @@ const KEY: PartitionKey = PartitionKey { topic_id: TopicId(7), index: PartitionI
 #[derive(Clone, Copy, PartialEq)]
 enum Restart {
     Graceful,
+    Killed,
     PowerLoss,
     /// A power loss with the synced marker.
     Synced,
     Emptied,
 }
-use Restart::{Emptied, Graceful, PowerLoss, Synced};
+use Restart::{Emptied, Graceful, Killed, PowerLoss, Synced};
 
 fn log(broker_id: i32, text: &str) -> LogReport {
     let mut log = LogReport { broker_id, ..LogReport::default() };
@@ -52,7 +53,7 @@ struct World {
 impl World {
     /// Broker 1 leads, and the minimum ISR is 2.
     fn new(isr: &[i32]) -> Self {
-        Self::in_format(RECOVERY_FORMAT, isr)
+        Self::in_format(GUARANTEE_FORMAT, isr)
     }
 
     fn in_format(format: u32, isr: &[i32]) -> Self {
@@ -94,9 +95,10 @@ impl World {
             let epoch = image.broker(id).map(|broker| broker.epoch.get());
             let endpoint = Endpoint { host: "h".to_owned(), port: 1, ..Endpoint::default() };
             let registration = RegisterBroker {
-                previous_broker_epoch: if restart == Graceful { epoch } else { Some(-1) },
+                previous_broker_epoch: if matches!(restart, Graceful | Killed) { epoch } else { Some(-1) },
                 disk_epoch: epoch.filter(|_| restart != Emptied),
                 has_nothing: restart == Emptied,
+                is_after_unclean_exit: restart != Graceful,
                 ..RegisterBroker::new(id, image.applied_index().get().into(), vec![endpoint])
             };
             let marker = (restart == Synced).then(|| KeepSyncedReplicas::new([KEY.topic_id]).into());
@@ -346,6 +348,59 @@ fn last_member_is_compared_despite_its_synced_marker() {
     let mut world = World::new(&[1]);
     world.restart(&[1], Synced);
     assert_eq!(world.elect(["0", "00", ""]), Some(2));
+}
+
+#[test]
+fn best_of_two_killed_members_leads_without_a_recovery() {
+    for (logs, winner) in [(["0", "00"], 2), (["00", ""], 1), (["00", "00"], 1)] {
+        let mut world = World::new(&[1, 2, 3]);
+        world.stop(3);
+        world.restart(&[1, 2], Killed);
+        world.report(1, logs[0]);
+        assert_eq!(world.elect_after(0), None);
+        world.report(2, logs[1]);
+        assert_eq!(world.elect_after(0), Some(winner));
+        assert_eq!((world.state().recovery_epoch, world.state().recovery_count), (None, 0));
+    }
+}
+
+#[test]
+fn trusted_member_leads_at_once_after_a_kill() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.restart(&[1, 2], Killed);
+    world.restart(&[3], Graceful);
+    assert_eq!(world.elect_after(0), Some(3));
+    assert_eq!((&*world.state().isr, world.state().recovery_epoch), (&[NodeId(3)][..], None));
+}
+
+#[test]
+fn killed_member_that_returns_alone_leads_after_the_wait_in_a_recovery_epoch() {
+    for isr in [&[1, 2, 3][..], &[1]] {
+        let mut world = World::new(isr);
+        (2..=3).for_each(|id| world.stop(id));
+        world.restart(&[1], Killed);
+        // A graceful restart proves nothing about the earlier exit.
+        world.restart(&[1], Graceful);
+        world.report(1, "0");
+        assert_eq!([0, REPORT_WAIT_MS - 1, 1].map(|ms| world.elect_after(ms)), [None, None, Some(1)]);
+        assert_eq!(world.state().recovery_epoch, Some(world.state().leader_epoch));
+    }
+}
+
+#[test]
+fn killed_leader_keeps_leading_if_it_is_the_only_replica_or_the_upgrade_is_not_finalized() {
+    for (format, topic_id) in [(GUARANTEE_FORMAT - 1, KEY.topic_id), (GUARANTEE_FORMAT, TopicId(8))] {
+        let world = World::in_format(format, &[1, 2, 3]);
+        assert!(world.apply(vec![
+            CreateTopic::new("single", TopicId(8), 1, 1).into(),
+            AssignPartition::new(TopicId(8), KEY.index, &[NodeId(1)]).into(),
+            SetPartitionLeader::new(TopicId(8), KEY.index, Some(NodeId(1))).into(),
+        ]));
+        let state = || world.metadata.image().topic_by_id(topic_id).unwrap().partition(KEY.index).cloned();
+        let before = state();
+        world.restart(&[1], Killed);
+        assert_eq!(state(), before);
+    }
 }
 
 #[test]
