@@ -34,6 +34,7 @@ FIXTURE_NEEDS = {
     "release_2_binary": pytest.mark.needs("release-2"),
     "release_3_binary": pytest.mark.needs("release-3"),
     "release_4_binary": pytest.mark.needs("release-4"),
+    "release_5_binary": pytest.mark.needs("release-5"),
 }
 # Set on a test, and on its class and module, when the test fails.
 HAS_FAILED = pytest.StashKey[bool]()
@@ -171,6 +172,12 @@ def release_3_binary() -> Path:
 def release_4_binary() -> Path:
     """The chronik-server of 0.4.0, whose newest data format is 11."""
     return prerequisites.installed(prerequisites.CACHE / "release-4/chronik-server", "release-4")
+
+
+@pytest.fixture(scope="session")
+def release_5_binary() -> Path:
+    """The chronik-server of 0.5.0, whose newest data format is 13."""
+    return prerequisites.installed(prerequisites.CACHE / "release-5/chronik-server", "release-5")
 
 
 @pytest.fixture(scope="session")

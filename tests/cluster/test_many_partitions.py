@@ -32,9 +32,7 @@ pytestmark = [
 
 TOPIC = "many"
 PROBE = "probe"
-# The second alternative of each is the wording of the previous release, which the upgrade test runs.
-LOST_CONTACT = re.compile(f"{log_messages.QUORUM_LEASE_LOST}|has no contact with a majority")
-HANDED_OVER = r"Handed over (?:all leaderships|everything that this node led) in (\d+) ms"
+HANDED_OVER = r"Handed over all leaderships in (\d+) ms"
 FENCED = re.compile(rf"broker (\d+){log_messages.BROKER_IS_FENCED}")
 RECORD = wire.batch(b"value").encode()
 
@@ -146,7 +144,7 @@ def others_stay_active(cluster: Cluster, stopped: Node) -> Iterator[None]:
     yield
     for node, position in positions.items():
         log = node.log_since(position)
-        expect(f"node {node.node_id} has lost quorum contact", bool(LOST_CONTACT.search(log)), False)
+        expect(f"node {node.node_id} has lost quorum contact", log_messages.QUORUM_LEASE_LOST in log, False)
         expect("healthy nodes that were fenced", set(FENCED.findall(log)) - {str(stopped.node_id)}, set())
 
 
@@ -227,7 +225,7 @@ def test_longer_session_timeout_delays_fencing(binary: Path) -> None:
         for node in (paused, other):
             node.pause()
         time.sleep(3.6)
-        expect("the controller has lost its lease", bool(LOST_CONTACT.search(controller.log())), False)
+        expect("the controller has lost its lease", log_messages.QUORUM_LEASE_LOST in controller.log(), False)
         assert other.process is not None
         other.process.send_signal(signal.SIGCONT)
         cluster_ids = [node.node_id for node in cluster.nodes]

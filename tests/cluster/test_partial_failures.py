@@ -60,8 +60,9 @@ def test_nine_nodes_survive_the_loss_of_a_rack(binary: Path) -> None:
 
 
 @pytest.mark.heavy
-def test_voters_spread_over_the_racks_after_an_upgrade(binary: Path, old_binary: Path) -> None:
-    with nine_nodes(old_binary) as cluster, under_load(cluster) as producer:
+@pytest.mark.long
+def test_voters_spread_over_the_racks_after_an_upgrade(binary: Path, release_5_binary: Path) -> None:
+    with nine_nodes(release_5_binary) as cluster, under_load(cluster) as producer:
         eventually("the lowest ids vote", lambda: logged_quorum(cluster.leader())[0] == [1, 2, 3, 4, 5])
         for node in cluster.nodes:
             expect("exit code", node.stop(), 0)

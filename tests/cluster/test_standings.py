@@ -146,7 +146,8 @@ def test_evenly_slow_nodes_are_not_demoted(binary: Path, offsets_s: tuple[float,
         expect("the named nodes", verdicts(cluster), set())
 
 
-def test_slow_node_is_degraded_only_after_an_upgrade_is_finalized(binary: Path, old_binary: Path) -> None:
+@pytest.mark.long
+def test_slow_node_is_degraded_only_after_an_upgrade_is_finalized(binary: Path, release_5_binary: Path) -> None:
     def roll(build: Path) -> None:
         for node in cluster.nodes:
             expect("exit code", node.stop(), 0)
@@ -155,13 +156,13 @@ def test_slow_node_is_degraded_only_after_an_upgrade_is_finalized(binary: Path, 
             all_in_sync(cluster, [TOPIC])
 
     settings = SETTINGS | settings_of(LONG_BROKER_SESSION)
-    with Cluster(old_binary, settings=settings) as cluster, under_load(cluster):
+    with Cluster(release_5_binary, settings=settings) as cluster, under_load(cluster):
         roll(binary)
         node, witness = pick(cluster, is_controller=False)
         with node.throttled():
             time.sleep(2 * OBSERVED_S)
         expect("the named nodes", verdicts(cluster), set())
-        roll(old_binary)
+        roll(release_5_binary)
         roll(binary)
         cli(cluster, "upgrade", "finalize")
         with node.throttled():

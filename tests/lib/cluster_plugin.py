@@ -30,7 +30,7 @@ from daemon import settings_of
 # A test, or the class, module or session of a shared fixture.
 Scope = pytest.Item | pytest.Collector
 NAME_CHARS_MAX = 180
-OLD_BINARY_FIXTURES = {"old_binary", "optional_old_binary", "release_2_binary", "release_3_binary", "release_4_binary"}
+OLD_BINARY_FIXTURE = re.compile(r"(\w+_)?old_binary|release_\d+_binary")
 # Matches the start of a text or JSON message, which a client cannot forge: the server escapes line breaks, and quotes
 # in JSON. Dropped lines may have included a panic. Rust's own message appears if logging has not started yet.
 PANIC = re.compile(
@@ -64,7 +64,7 @@ class Log:
 def default_settings(scope: Scope) -> dict[str, str]:
     """Return the default settings of the nodes that a test or a shared fixture creates."""
     # Earlier releases refuse to start with the setting.
-    has_old_binary = not OLD_BINARY_FIXTURES.isdisjoint(getattr(scope, "fixturenames", ()))
+    has_old_binary = any(map(OLD_BINARY_FIXTURE.fullmatch, getattr(scope, "fixturenames", ())))
     return {} if has_old_binary or scope.get_closest_marker("failure_detection") else settings_of(LONG_BROKER_SESSION)
 
 

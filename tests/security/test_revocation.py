@@ -361,12 +361,13 @@ def test_session_that_began_without_a_quorum_is_not_reported_as_absent(site: Sit
 
 
 @pytest.mark.parametrize("old", [1, 2, 3], ids=["bootstrap-broker", "other-broker", "controller"])
+@pytest.mark.long
 def test_revoke_beside_an_earlier_release_fails_until_that_node_is_upgraded(
-    binary: Path, old_binary: Path, tmp_path: Path, old: int
+    binary: Path, release_5_binary: Path, tmp_path: Path, old: int
 ) -> None:
     site = Site(binary, tmp_path, is_cluster=True)
     for node in site.nodes:
-        node.binary = old_binary
+        node.binary = release_5_binary
 
     def upgrade(node: Node) -> None:
         assert node.stop() == 0
@@ -404,10 +405,11 @@ def admin_tool(binary: Path, address: str, directory: Path, protocol: str = "SAS
     return Tool(binary, address, {"CHRONIK_COMMAND_CONFIG": str(file)})
 
 
+@pytest.mark.long
 def test_revoke_deletes_the_password_on_an_earlier_release_and_names_the_node(
-    binary: Path, old_binary: Path, tmp_path: Path
+    binary: Path, release_5_binary: Path, tmp_path: Path
 ) -> None:
-    with broker(old_binary, tmp_path, {"CHRONIK_ADMIN_PASSWORD": PASSWORD}) as node:
+    with broker(release_5_binary, tmp_path, {"CHRONIK_ADMIN_PASSWORD": PASSWORD}) as node:
         tool = admin_tool(binary, node.bootstrap, tmp_path)
         tool.text("user", "create", "alice", given=USER_PASSWORD.encode())
         assert "may keep connections" in run(tool, "user", "password", "alice", given=USER_PASSWORD)

@@ -71,8 +71,9 @@ def test_table_has_every_config_that_is_accepted_without_effect() -> None:
     assert names and set(names) <= set(FOR_ONE)
 
 
-def test_configs_are_refused_until_the_finalization_and_nodes_roll_back(old_binary: Path, binary: Path) -> None:
-    with Cluster(old_binary, settings=settings_of(LONG_BROKER_SESSION)) as cluster:
+@pytest.mark.long
+def test_configs_are_refused_until_the_finalization_and_nodes_roll_back(release_5_binary: Path, binary: Path) -> None:
+    with Cluster(release_5_binary, settings=settings_of(LONG_BROKER_SESSION)) as cluster:
         brokers, tool = Brokers(Schemas(), cluster.nodes), Tool(binary, cluster.bootstrap)
         stored: dict[str, str] = {}
 
@@ -87,7 +88,7 @@ def test_configs_are_refused_until_the_finalization_and_nodes_roll_back(old_bina
         def expect_refusals(retention_ms: int) -> None:
             """Each node refuses each config with the rest of its request, but still changes another one."""
             for node in cluster.nodes:
-                is_old = node.binary == old_binary
+                is_old = node.binary == release_5_binary
                 wanted = (INVALID_REQUEST, "dynamically") if is_old else (UNSUPPORTED_VERSION, "upgrade finalize")
                 for name, values in scopes(node):
                     for key, value in values.items():
@@ -111,7 +112,7 @@ def test_configs_are_refused_until_the_finalization_and_nodes_roll_back(old_bina
         for option in ("--yes", "--dry-run"):
             done = tool.run("config", "set", "errors.deadletterqueue.topic.name.prefix=a.", "--node", "1", option)
             assert done.returncode == 1 and b"chronik upgrade finalize" in done.stderr, done
-        replace(cluster.nodes, old_binary)
+        replace(cluster.nodes, release_5_binary)
         expect_refusals(86_400_003)
 
         replace(cluster.nodes, binary)

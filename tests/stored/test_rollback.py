@@ -29,7 +29,10 @@ pytestmark = [pytest.mark.suite("cluster-upgrade"), pytest.mark.full, pytest.mar
 TABLES_FORMAT = 13
 # Each has the fixture of its binary, its version and its data format. The full tier builds only the last release.
 RELEASES = [
-    pytest.param(("old_binary", "0.5.0", 13), id="release-5", marks=pytest.mark.needs("old-binary")),
+    pytest.param(("old_binary", "0.6.0", 16), id="release-6", marks=pytest.mark.needs("old-binary")),
+    pytest.param(
+        ("release_5_binary", "0.5.0", 13), id="release-5", marks=[pytest.mark.long, pytest.mark.needs("release-5")]
+    ),
     pytest.param(
         ("release_4_binary", "0.4.0", 11), id="release-4", marks=[pytest.mark.long, pytest.mark.needs("release-4")]
     ),

@@ -18,7 +18,7 @@ from checks import expect
 
 pytestmark = [
     pytest.mark.suite("cluster-upgrade"),
-    pytest.mark.full,
+    pytest.mark.long,
     pytest.mark.needs("iceberg-python"),
     pytest.mark.chronik_only,
 ]
@@ -35,10 +35,10 @@ VALUE = {"opens": time(9, 30), "day": 1}
 
 
 @pytest.fixture
-def site(old_binary: Path, tmp_path: Path) -> Iterator[TableSite]:
+def site(release_5_binary: Path, tmp_path: Path) -> Iterator[TableSite]:
     """A running node of the release."""
     (tmp_path / "bucket").mkdir()
-    with TableSite(old_binary, 1, Directory(tmp_path / "bucket")) as site:
+    with TableSite(release_5_binary, 1, Directory(tmp_path / "bucket")) as site:
         yield site.start()
 
 
@@ -73,7 +73,7 @@ def check_rows(readers: Readers, table: Table, expected: list[Row]) -> None:
 
 @pytest.mark.parametrize("configs", [{}, UPSERT], ids=["append", "upsert"])
 def test_columns_change_only_with_a_rebuild_after_finalization(
-    site: TableSite, old_binary: Path, binary: Path, logs: Path, configs: dict[str, str]
+    site: TableSite, release_5_binary: Path, binary: Path, logs: Path, configs: dict[str, str]
 ) -> None:
     table, tool = site.new_table("schema", configs), Tool(binary, site.bootstrap)
     rows: list[Row] = []
@@ -89,7 +89,7 @@ def test_columns_change_only_with_a_rebuild_after_finalization(
 
         add_rows()
         released = columns(table)
-        for build in (binary, old_binary, binary):
+        for build in (binary, release_5_binary, binary):
             restart(site, build)
             add_rows()
             expect(f"the columns with {build}", columns(table), released)

@@ -30,6 +30,7 @@ RELEASES = {
     "e6809aa": ("protocol", "raft", "assignment", "client"),
     "2fda79e3": ("protocol", "raft", "assignment", "client"),
     "e4ba0ba0": ("protocol", "raft", "assignment", "client"),
+    "b8ad0d34": ("protocol", "raft", "assignment", "client"),
 }
 CRATES = RELEASES | {CURRENT: ("protocol", "raft", "assignment", "client")}
 WORKSPACE = ("Cargo.toml", "Cargo.lock", "rust-toolchain.toml", "crates")
