@@ -29,7 +29,7 @@ LONG_TIMEOUT_S = 4 * 3600
 FIXTURE_NEEDS = {
     "kafka_libs": pytest.mark.needs("kafka"),
     "old_binary": pytest.mark.needs("old-binary"),
-    "optional_old_binary": pytest.mark.needs(long=["old-binary"]),
+    "optimized_old_binary": pytest.mark.needs("old-binary-optimized"),
     "real_site": pytest.mark.needs("oidc-provider"),
     "release_2_binary": pytest.mark.needs("release-2"),
     "release_3_binary": pytest.mark.needs("release-3"),
@@ -143,17 +143,21 @@ def binary(pytestconfig: pytest.Config) -> Path:
     return path
 
 
+def _last_release(config: pytest.Config, prerequisite: str) -> Path:
+    path = config.getoption("old_binary") or prerequisites.CACHE / prerequisite / "chronik-server"
+    return prerequisites.installed(Path(path).resolve(), prerequisite)
+
+
 @pytest.fixture(scope="session")
 def old_binary(pytestconfig: pytest.Config) -> Path:
     """The last release of chronik-server, or the one that `--old-binary` gives."""
-    path = pytestconfig.getoption("old_binary") or prerequisites.CACHE / "old-binary/chronik-server"
-    return prerequisites.installed(Path(path).resolve(), "old-binary")
+    return _last_release(pytestconfig, "old-binary")
 
 
 @pytest.fixture(scope="session")
-def optional_old_binary(request: pytest.FixtureRequest, is_long: bool) -> Path | None:
-    """`old_binary` with `--long` or `--old-binary`: for tests that also work without one."""
-    return request.getfixturevalue("old_binary") if is_long or request.config.getoption("old_binary") else None
+def optimized_old_binary(pytestconfig: pytest.Config) -> Path:
+    """Like `old_binary`, but a release build, for the full sizes of the long tier."""
+    return _last_release(pytestconfig, "old-binary-optimized")
 
 
 @pytest.fixture(scope="session")

@@ -103,8 +103,8 @@ def test_marker_restores_the_default_session_except_for_shared_nodes(shared_node
     assert [node.environment().get(SESSION) for node in (unstarted_node(), shared_node)] == [None, "15000"]
 
 
-@pytest.mark.usefixtures("optional_old_binary")
-def test_upgrade_tests_have_the_default_session() -> None:
+@pytest.mark.parametrize("release_1_binary", ["only the name of the argument counts"], ids=["release-1"])
+def test_upgrade_tests_have_the_default_session(release_1_binary: str) -> None:
     assert unstarted_node().environment().get(SESSION) is None
 
 

@@ -186,18 +186,9 @@ def test_survivors_keep_serving_through_a_kill_and_the_rejoin_is_batched(binary:
             writer.write_everywhere("all partitions are written to after a kill of the controller")
 
 
-@pytest.mark.parametrize("is_upgrade", [False, pytest.param(True, marks=pytest.mark.long)], ids=["restart", "upgrade"])
-def test_rolling_restart_hands_over_all_partitions(
-    binary: Path, optional_old_binary: Path | None, is_long: bool, is_upgrade: bool
-) -> None:
-    """Each node shuts down gracefully within its time limits, and no other node is disturbed.
-
-    The upgrade has 900 partitions: the earlier release is built without optimization, and as the controller of 10,000
-    it misses its heartbeats while a node rejoins.
-    """
-    first_binary = optional_old_binary if is_upgrade else binary
-    assert first_binary is not None
-    with loaded_cluster(first_binary, is_long and not is_upgrade) as (cluster, writer):
+def check_rolling_restart(first_binary: Path, binary: Path, is_long: bool) -> None:
+    """Each node shuts down gracefully within its time limits, and no other node is disturbed."""
+    with loaded_cluster(first_binary, is_long) as (cluster, writer):
         for node in cluster.nodes:
             other = next(it for it in cluster.nodes if it is not node)
             with others_stay_active(cluster, node):
@@ -215,6 +206,16 @@ def test_rolling_restart_hands_over_all_partitions(
                 await_all(other, f"node {node.node_id} is back in all ISRs")
                 node.wait_until_ready()
         writer.write_everywhere("all partitions are written to after the rolling restart")
+
+
+def test_rolling_restart_hands_over_all_partitions(binary: Path, is_long: bool) -> None:
+    check_rolling_restart(binary, binary, is_long)
+
+
+@pytest.mark.long
+def test_rolling_upgrade_hands_over_all_partitions(optimized_old_binary: Path, binary: Path, is_long: bool) -> None:
+    """As the controller of 10,000 partitions, an unoptimized build would miss its heartbeats while a node rejoins."""
+    check_rolling_restart(optimized_old_binary, binary, is_long)
 
 
 def test_longer_session_timeout_delays_fencing(binary: Path) -> None:

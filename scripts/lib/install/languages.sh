@@ -143,26 +143,30 @@ install_semver_checks() (
     touch "$root/installed-$1"
 )
 
+# build_old_binary NAME PROFILE
 build_old_binary() {
-    if [ -z "${CHRONIK_OLD_BINARY:-}" ]; then build_release old-binary "$OLD_COMMIT"; fi
+    if [ -z "${CHRONIK_OLD_BINARY:-}" ]; then build_release "$1" "$OLD_COMMIT" chronik-server "$2"; fi
 }
 
-# Links .cache/NAME/PROGRAM to an earlier build, which all checkouts share: build_release NAME COMMIT [PROGRAM]
+# Links .cache/NAME/PROGRAM to an earlier build, which all checkouts share: build_release NAME COMMIT [PROGRAM [PROFILE]]
 build_release() {
-    local commit program=${3:-chronik-server} releases=${XDG_CACHE_HOME:-$HOME/.cache}/chronik/releases
+    local commit build program=${3:-chronik-server} profile=${4:-dev}
+    local releases=${XDG_CACHE_HOME:-$HOME/.cache}/chronik/releases
     commit=$(git rev-parse --verify "$2^{commit}" 2>/dev/null) || commit=unknown
+    build=$releases/$commit
+    if [ "$profile" != dev ]; then build+=/$profile; fi
     (
-        CACHE=$releases begin "$releases/$commit/$program" "$commit" rust cc git "commit:$2"
-        mkdir -p "$releases/$commit/source"
-        git archive "$commit" | tar --extract --directory "$releases/$commit/source"
-        cd "$releases/$commit/source" || exit
-        CARGO_INCREMENTAL=0 cargo build --locked --bin "$program" --target-dir target
-        mv "target/debug/$program" ..
-        rm -rf "$releases/$commit/source"
+        CACHE=$releases begin "$build/$program" "$commit" rust cc git "commit:$2"
+        mkdir -p "$build/source"
+        git archive "$commit" | tar --extract --directory "$build/source"
+        cd "$build/source" || exit
+        CARGO_INCREMENTAL=0 cargo build --locked --profile "$profile" --bin "$program" --target-dir target
+        mv "target/${profile/#dev/debug}/$program" ..
+        rm -rf "$build/source"
     )
     if [ -z "${is_dry_run:-}" ]; then
         mkdir -p "$CACHE/$1"
-        ln -sf "$releases/$commit/$program" "$CACHE/$1/$program"
+        ln -sf "$build/$program" "$CACHE/$1/$program"
     fi
 }
 
