@@ -1,4 +1,4 @@
-"""The Cargo commands of the README and of CONTRIBUTING.md work, and reuse the build that the tests have made."""
+"""The documented Cargo commands work and reuse the build of the tests, and the simulator's build has its checks."""
 
 from __future__ import annotations
 
@@ -82,3 +82,27 @@ def test_tests_of_one_crate_and_single_programs_need_no_second_build() -> None:
         # Cargo links the library of a selected package to a name without a hash.
         extra = sorted(Path(name).name for name in artifacts(command) - built if "/deps/" in name)
         assert extra == [], f"{command[-1]} has other features; add what enables them to chronik-features"
+
+
+@pytest.mark.suite("simulation")
+@pytest.mark.full
+@pytest.mark.no_server
+@pytest.mark.needs("simulator")
+def test_every_crate_of_the_simulator_has_overflow_checks_and_debug_assertions(is_long: bool) -> None:
+    (build,) = cargo.build_commands({"simulator"}, {"simulator"} if is_long else set(), [])
+    artifacts = [it for it in cargo_messages(build) if it["reason"] == "compiler-artifact"]
+    assert str(cargo.program("chronik-sim", is_long)) in [it["executable"] for it in artifacts]
+    # The other kinds run only during the build.
+    linked = [(it["target"]["name"], it["profile"]) for it in artifacts if {"lib", "bin"} & set(it["target"]["kind"])]
+    assert "chronik_broker" in dict(linked)
+    assert [name for name, profile in linked if not (profile["overflow_checks"] and profile["debug_assertions"])] == []
+
+
+@pytest.mark.suite("clippy")
+@pytest.mark.needs("clippy")
+@pytest.mark.no_server
+def test_optimized_test_build_keeps_overflow_checks_and_debug_assertions() -> None:
+    """Cargo does not know the options that the wrapper adds."""
+    options = ["--crate-name", "chronik_broker", "--print=cfg", "--crate-type", "lib"]
+    printed = run(ROOT / "scripts/lib/compile.sh", "rustc", *options, variables={"RUSTC_BOOTSTRAP": "1"})
+    assert {"overflow_checks", "debug_assertions"} <= set(printed.split())

@@ -37,9 +37,14 @@ def test_build(targets: Sequence[str]) -> list[str]:
     return command("test", "--locked", "--no-run", *(targets or ALL_TARGETS))
 
 
+def release_profile(name: str) -> str:
+    """Return the profile of a program's release build. The simulator keeps its assertions and overflow checks."""
+    return "checked" if name == "chronik-sim" else "release"
+
+
 def program(name: str, is_release: bool) -> Path:
     """Return the path of a built program."""
-    return TARGET / ("release" if is_release else "debug") / name
+    return TARGET / (release_profile(name) if is_release else "debug") / name
 
 
 def build_commands(needs: set[str], released: set[str], rust_targets: Iterable[Sequence[str]]) -> list[list[str]]:
@@ -57,8 +62,9 @@ def build_commands(needs: set[str], released: set[str], rust_targets: Iterable[S
         commands = [test_build(it) for it in [packages, *(it for it in selections if len(it) > 1)] if it]
     if options := binaries(needs - released):
         commands.append(command("build", "--locked", *options))
-    if options := binaries(needs & released):
-        commands.append(["cargo", "build", "--release", "--locked", *options])
+    for name in sorted(needs & released):
+        profile = release_profile(BINARIES[name][0])
+        commands.append(["cargo", "build", f"--profile={profile}", "--locked", *binaries({name})])
     return commands
 
 
