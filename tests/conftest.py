@@ -90,7 +90,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if (is_long or tier_of(item) == "long") and (not timeout or timeout.args[0] < LONG_TIMEOUT_S):
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S), append=False)
         if config.getoption("kafka") and item.get_closest_marker("chronik_only"):
-            item.add_marker(pytest.mark.skip(reason="tests Chronik only"))
+            item.add_marker(pytest.mark.skip(reason="not applicable: tests Chronik only"))
         for fixture in FIXTURE_NEEDS.keys() & getattr(item, "fixturenames", ()):
             item.add_marker(FIXTURE_NEEDS[fixture])
     # scripts/test makes its own selection.

@@ -7,7 +7,7 @@ import random
 import re
 import secrets
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import confluent_kafka
@@ -36,43 +36,53 @@ simulated_and_real = pytest.mark.parametrize(
 SYNCED = "flush.messages=1"
 TRANSACTION_LOOP = ROOT / "tests/transactions/TransactionLoop.java"
 CUT_COUNT = 12
+ATTEMPTS_MAX = 5
 
 
-def require_loss(topic: TrackedTopic, node: Node, intact: Node) -> None:
-    if all(node.segments(TOPIC, index) == intact.segments(TOPIC, index) for index in range(topic.partitions)):
-        pytest.skip("the cut lost no record, because a background sync preceded it")
+def attempts() -> Iterator[int]:
+    """Repeat a scenario until it returns. Its cut loses nothing if a background sync precedes it."""
+    yield from range(ATTEMPTS_MAX)
+    pytest.fail(f"none of {ATTEMPTS_MAX} power cuts has lost a record")
+
+
+def has_lost_records(topic: TrackedTopic, node: Node, intact: Node) -> bool:
+    return any(node.segments(TOPIC, index) != intact.segments(TOPIC, index) for index in range(topic.partitions))
 
 
 @simulated_and_real
 def test_longest_log_wins_if_all_lose_power_and_the_shortest_boots_last(binary: Path, is_real: bool) -> None:
-    with Cluster(binary) as cluster, powered(cluster, is_real, TOPIC) as power:
-        *intact, short = cluster.nodes
-        topic = TrackedTopic(cluster, MIN_ISR_2, partitions=3)
-        topic.write(100)
-        power.write_back(short)
-        topic.write(900)
-        power.write_back(*intact)
-        power.cut(*cluster.nodes)
-        require_loss(topic, short, intact[0])
-        boot(cluster, *intact)
-        boot(cluster, short)
-        topic.check()
+    for _ in attempts():
+        with Cluster(binary) as cluster, powered(cluster, is_real, TOPIC) as power:
+            *intact, short = cluster.nodes
+            topic = TrackedTopic(cluster, MIN_ISR_2, partitions=3)
+            topic.write(100)
+            power.write_back(short)
+            topic.write(900)
+            power.write_back(*intact)
+            power.cut(*cluster.nodes)
+            if has_lost_records(topic, short, intact[0]):
+                boot(cluster, *intact)
+                boot(cluster, short)
+                topic.check()
+                return
 
 
 @simulated_and_real
 def test_stopped_replicas_keep_their_records_if_the_last_one_loses_power(binary: Path, is_real: bool) -> None:
-    with Cluster(binary) as cluster, powered(cluster, is_real, TOPIC) as power:
-        *stopped, last = cluster.nodes
-        topic = TrackedTopic(cluster, partitions=3)
-        topic.write(1)
-        power.write_back(last)
-        topic.write(999)
-        for node in stopped:
-            assert node.stop() == 0
-        power.cut(last)
-        require_loss(topic, last, stopped[0])
-        cluster.start()
-        topic.check()
+    for _ in attempts():
+        with Cluster(binary) as cluster, powered(cluster, is_real, TOPIC) as power:
+            *stopped, last = cluster.nodes
+            topic = TrackedTopic(cluster, "min.insync.replicas=1", partitions=3)
+            topic.write(1)
+            power.write_back(last)
+            topic.write(999)
+            for node in stopped:
+                assert node.stop() == 0
+            power.cut(last)
+            if has_lost_records(topic, last, stopped[0]):
+                cluster.start()
+                topic.check()
+                return
 
 
 @simulated_and_real

@@ -7,7 +7,6 @@ import json
 import re
 import shlex
 import shutil
-import subprocess
 import tempfile
 import time
 import urllib.request
@@ -21,6 +20,7 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 from kafka.admin import NewTopic
 from pages import blocks
 from ports import free_port
+from test_compose_build import cached_program
 
 import wire
 from checks import expect
@@ -330,6 +330,4 @@ def test_secret_from_the_manual_secures_all_nodes(engine: Engine, project: Compo
 
 
 def test_compose_v2_accepts_the_file(engine: Engine) -> None:
-    if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode != 0:
-        pytest.skip("this Docker has no `docker compose` (v2), which Debian 12 does not package")
-    engine.run("docker", "compose", "-f", str(COMPOSE_FILE), "config", "--quiet")
+    engine.run(str(cached_program("docker-compose-2", "docker-compose")), "-f", str(COMPOSE_FILE), "config", "--quiet")

@@ -56,7 +56,7 @@ class ConfigTests:
     @pytest.fixture
     def incremental_alter_configs(self, client: ConfigAdapter) -> None:
         if not client.incremental:
-            pytest.skip("this client version has no IncrementalAlterConfigs")
+            pytest.skip("not applicable: this client version has no IncrementalAlterConfigs")
 
     @pytest.mark.usefixtures("incremental_alter_configs")
     def test_topic_config_change_takes_effect(self, client: ConfigAdapter) -> None:

@@ -1,7 +1,6 @@
 """Locates the programs and libraries that tests need.
 
-A missing prerequisite fails the test, with a message that says how to install it. The only exception
-is Docker: its tests are reported as skipped on a machine that cannot run an engine, or that lacks Compose v2.
+A missing prerequisite fails the test, with a message that says how to install it.
 """
 
 from __future__ import annotations

@@ -130,7 +130,7 @@ class ClientTests:
     @pytest.mark.default(normal="idempotence")
     def test_idempotent_producer_writes_each_record_once(self, client: Adapter) -> None:
         if not client.idempotent:
-            pytest.skip("this client has no idempotent producer")
+            pytest.skip("not applicable: this client has no idempotent producer")
         topic = create(client, "idempotent", partitions=2)
         for first in (0, 1000):
             records = plain(2000)[first : first + 1000]

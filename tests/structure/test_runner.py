@@ -28,7 +28,8 @@ HEADER = 'import os, pytest\npytestmark = [pytest.mark.suite("sample"), pytest.m
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p runner.plugin\ntimeout = 300\n")
     monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
+    for name in ("PYTEST_ADDOPTS", "CI"):
+        monkeypatch.delenv(name, raising=False)
 
 
 def collect_module(source: str, header: str = HEADER) -> list[Case]:
@@ -188,3 +189,21 @@ def test_missing_privilege_is_a_skip_that_fails_in_ci(ci: str, outcome: str, mon
     report = Report()
     assert runnable(cases, report) == cases[:1]
     assert outcomes(report) == [("root", outcome), ("privileged", outcome)]
+
+
+@pytest.mark.parametrize(("ci", "outcome"), [("", "skipped"), ("true", "failed")])
+def test_skip_fails_in_ci_unless_the_test_is_not_applicable(
+    ci: str, outcome: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CI", ci)
+    report = run_module("""
+        @pytest.fixture
+        def disk(): pytest.skip("the mount has failed")
+        def test_call(): pytest.skip("no IPv6")
+        def test_setup(disk): pass
+        @pytest.mark.skip
+        def test_marker(): pass
+        def test_old_client(): pytest.skip("not applicable: this client has no transactions")
+    """)
+    assert [found for _, found in outcomes(report)] == [outcome, outcome, outcome, "skipped"]
+    assert "the mount has failed" in report.results[1].detail

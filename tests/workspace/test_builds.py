@@ -26,7 +26,7 @@ TOPIC = "orders"
 def launched(binary: Path, new_shared_cluster: Callable[..., Cluster]) -> Cluster:
     """Three nodes that Cargo has started, with a topic."""
     if binary != cargo.program("chronik-server", is_release=False).resolve():
-        pytest.skip("this run has not built the server of `cargo run`")
+        pytest.skip("not applicable: this run has not built the server of `cargo run`")
     cluster = new_shared_cluster()
     launch = cargo.command("run", "--features", "raft", "--bin", "chronik-server")
     for node in cluster.nodes:

@@ -44,5 +44,5 @@ def test_logs_written_by_other_suites_are_valid(pytestconfig: pytest.Config) -> 
     prefix = pytestconfig.getoption("keep_data")
     directories = sorted(prefix.parent.iterdir()) if prefix else []
     if not directories:
-        pytest.skip("no other suite kept data in this run; try `scripts/test kcat dump-log`")
+        pytest.skip("not applicable: no other suite kept data in this run; try `scripts/test kcat dump-log`")
     assert dumplog.check(directories) == []

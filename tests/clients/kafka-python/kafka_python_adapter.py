@@ -121,7 +121,7 @@ class KafkaPython:
 
     def delete_records(self, topic: str, partition: int, before_offset: int) -> None:
         if OLD:
-            pytest.skip("this version has no delete_records")
+            pytest.skip("not applicable: this version has no delete_records")
         translate_errors(lambda: self.admin.delete_records({TopicPartition(topic, partition): before_offset}))
 
     def broker_count(self) -> int:

@@ -72,7 +72,7 @@ class KafkaPythonGroups:
 
     def member(self, group: str, topic: str, assignor: str, instance: str | None = None) -> KafkaPythonMember:
         if OLD and instance is not None:
-            pytest.skip("kafka-python 2.0.2 has no static members")
+            pytest.skip("not applicable: kafka-python 2.0.2 has no static members")
         settings = {} if instance is None else {"group_instance_id": instance}
         consumer = KafkaConsumer(
             topic,

@@ -23,7 +23,7 @@ variables (default; default with --long):
   CHRONIK_OLD_BINARY   a released chronik-server for upgrade tests (built from OLD_COMMIT, or the last release)
   KAFKA_LIBS           a directory of Apache Kafka's jars (.cache/kafka/libs)
   KEEP_CLUSTERS        if set, keep the data of a failed test's cluster too, not only its logs
-  CI                   if set, a test that lacks a privilege or a program fails instead of being skipped
+  CI                   if set, a test fails instead of being skipped, unless it is not applicable
   TEST_BUILD           `plain`, the incremental build of `cargo run`, or `optimized`, that of CI, with Clippy
                        (optimized with --internals, --clients, --full, --long and --update-seeds)
   SIMULATION_SEEDS     simulator seeds, as FIRST..END (new ones in each run)

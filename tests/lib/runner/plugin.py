@@ -17,6 +17,8 @@ from .cases import DEFAULT_NEEDS, TIERS, Case
 
 # How much of each section of captured output a failure report keeps. The job's log has all of it.
 SECTION_LINES_MAX = 15
+# Starts the reason of a skip that no other machine and no rerun would avoid.
+NOT_APPLICABLE = "not applicable: "
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -33,6 +35,21 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_finish(session: pytest.Session) -> None:
     if path := session.config.getoption("describe"):
         path.write_text(json.dumps([dataclasses.asdict(case) for item in session.items for case in describe(item)]))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """If `CI` is set, fail a skipped test, unless it is not applicable."""
+    report = yield
+    if report.skipped and os.environ.get("CI") and not (reason := skip_reason(report)).startswith(NOT_APPLICABLE):
+        report.outcome, report.longrepr = "failed", f"cannot skip this test, because CI is set: {reason}"
+    return report
+
+
+def skip_reason(report: pytest.TestReport) -> str:
+    """Return the reason that a skipped test has given."""
+    reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longreprtext
+    return reason.removeprefix("Skipped: ")
 
 
 def tier_of(item: pytest.Item) -> str | None:
@@ -146,5 +163,4 @@ class JobReporter:
             self._send("detail", text="\n".join(lines))
         elif report.skipped and self.outcome != "failed":
             self.outcome = "skipped"
-            reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longreprtext
-            self._send("detail", text=reason.removeprefix("Skipped: "))
+            self._send("detail", text=skip_reason(report))
