@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,10 @@ def files(*patterns: str) -> list[Path]:
     return [path.relative_to(ROOT) for pattern in patterns for path in sorted(ROOT.glob(pattern))]
 
 
+def git_files(*patterns: str) -> list[str]:
+    return run("git", "ls-files", "--cached", "--others", "--exclude-standard", *patterns).splitlines()
+
+
 def linter(name: str) -> Path:
     return installed(CACHE / "venv/tools/bin" / name, "linters")
 
@@ -51,6 +56,20 @@ def test_rustc_and_clippy_have_no_warnings() -> None:
     warnings = {it["message"]["rendered"] for it in messages if it["reason"] == "compiler-message"}
     if warnings:
         pytest.fail("".join(sorted(warnings)), pytrace=False)
+
+
+@pytest.mark.suite("clippy")
+@pytest.mark.full
+@pytest.mark.heavy
+@pytest.mark.needs("clippy")
+def test_rskafka_suite_passes_the_lints_of_the_workspace() -> None:
+    """It is a separate workspace, which cannot inherit them."""
+    options = []
+    for tool, lints in tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["lints"].items():
+        prefix = "" if tool == "rust" else f"{tool}::"
+        options += [f"--{it if isinstance(it, str) else it['level']}={prefix}{name}" for name, it in lints.items()]
+    crate = ["--manifest-path=tests/clients/rust/Cargo.toml", f"--target-dir={CACHE / 'target-rskafka'}"]
+    run("cargo", "clippy", "--locked", "--all-features", *crate, "--", *options, "--deny=warnings")
 
 
 @pytest.mark.suite("deny")
@@ -82,18 +101,24 @@ def test_python_passes_ruff() -> None:
         run(linter("ruff"), *command, *options, "examples", "packaging/python")
 
 
-@pytest.mark.needs("linters")
-def test_python_passes_mypy() -> None:
-    # mypy needs unique module names. The client libraries are not installed in its environment.
-    sources = [path for path in files("tests/*/*.py", "tests/*/*/*.py") if path.stem not in ("conftest", "secured")]
-    sources += files("examples/*/*.py", "packaging/python/**/*.py")
+@pytest.mark.needs("linters", "git")
+def test_python_passes_mypy(tmp_path: Path) -> None:
+    def with_unique_name(source: str) -> Path:
+        """mypy refuses two modules of the same name, so it gets links to those."""
+        if Path(source).stem not in ("conftest", "secured"):
+            return Path(source)
+        link = tmp_path / source.replace("/", "__")
+        link.symlink_to(ROOT / source)
+        return link
+
+    sources = map(with_unique_name, git_files("*.py"))
+    # The client libraries are not installed in mypy's environment.
     run(linter("mypy"), f"--cache-dir={CACHE / 'mypy'}", "--disable-error-code=import-not-found", *sources)
 
 
 @pytest.mark.needs("biome", "git")
 def test_javascript_passes_biome() -> None:
-    patterns = ("*.js", "*.mjs", "*.cjs", ":!crates/chronik-console/web/vendor")
-    sources = run("git", "ls-files", "--cached", "--others", "--exclude-standard", *patterns).splitlines()
+    sources = git_files("*.js", "*.mjs", "*.cjs", ":!crates/chronik-console/web/vendor")
     directory = ROOT / "tests/workspace/biome"
     biome = installed(directory / "node_modules/.bin/biome", "biome")
     run(biome, "lint", f"--config-path={directory}", "--error-on-warnings", *sources)

@@ -5,7 +5,7 @@ from os import environ
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 TOPIC = environ["KAFKA_TOPIC"]
-SETTINGS = {
+SETTINGS: dict[str, object] = {
     "bootstrap_servers": environ["KAFKA_ADDRESS"],
     "security_protocol": environ["KAFKA_PROTOCOL"],
     "ssl_cafile": environ.get("KAFKA_CA"),

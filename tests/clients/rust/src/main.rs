@@ -2,6 +2,8 @@
 //!
 //! rskafka keeps headers in a map, so only the other suites test duplicate header keys.
 
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the Python tests read the output")]
+
 mod secured;
 
 use std::collections::BTreeMap;
@@ -52,16 +54,16 @@ impl Suite {
     }
 
     /// Records an hour old, one second apart: nulls, empties, bytes that are not UTF-8, headers.
-    fn varied(&self, count: i32) -> Vec<Record> {
+    fn varied(&self, count: u16) -> Vec<Record> {
         let first = DateTime::from_timestamp_millis(self.started.timestamp_millis()).unwrap_or_default();
         let keys = [None, Some(vec![]), Some(b"key".to_vec()), Some(vec![0xff, 0xfe, 0])];
         (0..count)
             .map(|index| Record {
-                key: keys[index as usize % keys.len()].clone(),
+                key: keys[usize::from(index) % keys.len()].clone(),
                 value: match index % 5 {
                     0 => None,
                     1 => Some(vec![]),
-                    2 => Some(vec![index as u8; 900]),
+                    2 => Some(vec![index.to_le_bytes()[0]; 900]),
                     _ => Some(format!("value {index}").into_bytes()),
                 },
                 headers: match index % 3 {
@@ -110,7 +112,7 @@ impl Suite {
     async fn many_partitions(&self) -> Outcome {
         let topic = self.create("many", 16).await?;
         for number in 0..16 {
-            let partition = self.partition(&topic, number).await?;
+            let partition = self.partition(&topic, number.into()).await?;
             partition.produce(self.varied(number + 1), Compression::Lz4).await?;
             same("latest", &partition.get_offset(OffsetAt::Latest).await?, &i64::from(number + 1))?;
         }

@@ -1,4 +1,4 @@
-//! rskafka writes one record and prints what it reads back. See tests/security/test_security_protocols.py.
+//! rskafka writes one record and prints what it reads back. See `tests/security/test_security_protocols.py`.
 
 use std::collections::BTreeMap;
 use std::env::var;
