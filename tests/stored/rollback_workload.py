@@ -33,6 +33,7 @@ class Workload:
         self.address = cluster.nodes[0].bootstrap
         self.values: dict[str, list[str]] = {topic: [] for topic in ("load", "ledger", "jobs", "tiered")}
         self.steps = 0
+        self.first_format = int(tool.json("status", "--wait", "1m")["data_format"])
         self.mirrors: list[str] = []
         for topic in self.values:
             tool.text("topic", "create", topic, "-p", "1", *(TIERED if topic == "tiered" else ()), *LONG_TIMEOUTS)
@@ -111,7 +112,7 @@ class Workload:
         self.check(self.tool, ["tiered"])
         if self.readers:
             stored_tables.write(self.tool, self.steps)
-            stored_tables.check(self.tool, self.readers, self.steps + 1)
+            stored_tables.check(self.tool, self.readers, self.steps + 1, self.first_format)
         self.steps += 1
 
     def _use_groups(self) -> None:

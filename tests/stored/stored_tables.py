@@ -17,6 +17,8 @@ APPEND, UPSERT = "clicks", "accounts"
 CONFIGS = {APPEND: ("iceberg.mode=schema",), UPSERT: ("iceberg.mode=text", "cleanup.policy=compact,delete")}
 # The steps change few of these keys, so that the first data file gets position deletes instead of being rewritten.
 KEY_COUNT = 100
+# In a table that is created in this format or a later one, earlier rows get the default of a new field.
+DEFAULTS_FORMAT, DEFAULT = 16, -1
 
 
 def _records(topic: str, step: int) -> list[tuple[str, Any]]:
@@ -27,11 +29,11 @@ def _records(topic: str, step: int) -> list[tuple[str, Any]]:
     return [("key 0", f"step {step}"), (f"key {step}", None), *((f"key {step}{it}", "added") for it in "ab")]
 
 
-def _rows(topic: str, step_count: int) -> list[Row]:
+def _rows(topic: str, step_count: int, absent: int | None = None) -> list[Row]:
     records = list(enumerate(record for step in range(step_count) for record in _records(topic, step)))
     if topic == APPEND:
-        nulls = {f"step_{step}": None for step in range(step_count)}
-        return [{"kafka_offset": offset, **nulls, **value} for offset, (_, value) in records]
+        fields = {f"step_{step}": absent for step in range(step_count)}
+        return [{"kafka_offset": offset, **fields, **value} for offset, (_, value) in records]
     last = {key: offset for offset, (key, _) in records}
     return [
         {"kafka_offset": offset, "kafka_key": key.encode(), "value": value}
@@ -45,7 +47,7 @@ def write(tool: Tool, step: int) -> None:
 
     The records are deleted afterwards, so a build that rebuilds a table instead of continuing it loses rows.
     """
-    fields = [{"name": f"step_{it}", "type": "int", "default": -1} for it in range(step + 1)]
+    fields = [{"name": f"step_{it}", "type": "int", "default": DEFAULT} for it in range(step + 1)]
     schema = json.dumps({"type": "record", "name": "Click", "fields": fields}).encode()
     tool.text("schema", "create", f"{APPEND}-value", "-", "--type", "avro", *LONG_TIMEOUTS, given=schema)
     for topic, configs in CONFIGS.items():
@@ -71,9 +73,9 @@ def await_row_count(tool: Tool, topic: str, count: int) -> Any:
     return until_reported(describe)
 
 
-def check(tool: Tool, readers: Readers, step_count: int) -> None:
-    """Check that DuckDB finds exactly the rows of these steps."""
+def check(tool: Tool, readers: Readers, step_count: int, first_format: int) -> None:
+    """Check that DuckDB finds exactly the rows of these steps, in tables that were created in this data format."""
     for topic in CONFIGS:
-        expected = _rows(topic, step_count)
+        expected = _rows(topic, step_count, DEFAULT if first_format >= DEFAULTS_FORMAT else None)
         source = Source(path=await_row_count(tool, topic, len(expected))["metadata_location"])
         expect_rows(topic, readers.rows("duckdb", source, columns=list(expected[0])), expected)

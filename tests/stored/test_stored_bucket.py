@@ -19,6 +19,8 @@ pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chro
 
 FIXTURES = sorted(Path(__file__).resolve().parent.glob("bucket-*"))
 WITH_TABLES = [path for path in FIXTURES if path.name not in ("bucket-e6809aa", "bucket-2fda79e3")]
+# The data format in which each bucket's tables were created.
+TABLE_FORMATS = {"bucket-e4ba0ba0": 13, "bucket-b8ad0d34": 16}
 
 
 @pytest.mark.parametrize("fixture", FIXTURES, ids=[path.name for path in FIXTURES])
@@ -55,8 +57,8 @@ def test_released_tables_are_continued(fixture: Path, binary: Path, tmp_path: Pa
         with Readers(logs) as readers:
             # A reader resolves the portable URL in its own working directory.
             Path(readers.home.name, "bucket").symlink_to(tmp_path / "bucket")
-            stored_tables.check(admin, readers, TABLE_STEP_COUNT)
+            stored_tables.check(admin, readers, TABLE_STEP_COUNT, TABLE_FORMATS[fixture.name])
             stored_tables.write(admin, TABLE_STEP_COUNT)
-            stored_tables.check(admin, readers, TABLE_STEP_COUNT + 1)
+            stored_tables.check(admin, readers, TABLE_STEP_COUNT + 1, TABLE_FORMATS[fixture.name])
     finally:
         node.kill()
