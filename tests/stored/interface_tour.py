@@ -28,7 +28,7 @@ from stored_tables import await_row_count
 from token_issuer import Issuer
 
 import security
-from cluster import LONG_BROKER_SESSION, Cluster
+from cluster import LONG_BROKER_SESSION, Cluster, create_assigned_topic, eventually
 from daemon import Chronik, settings_of
 
 TIMEOUT_S = 90
@@ -259,7 +259,7 @@ def tour(binary: Path, directory: Path, observe: Callable[[Queries], Facts]) -> 
             facts = _tour_secured(secured, observe) | _tour_schemas(target, directory, observe)
             facts |= _tour_logins(secured, issuer, provider)
             facts |= _tour_cluster(target, directory, observe) | _tour_tables(target, observe)
-    return facts | audit_facts(audit_log.read_text()) | _tour_dev(binary)
+    return facts | audit_facts(audit_log.read_text()) | _tour_loss(binary, observe) | _tour_dev(binary)
 
 
 def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
@@ -278,7 +278,7 @@ def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
     target.tool.raw("topic", "create", "denied", "--command-property", as_alice, code=1)
     facts |= observe(
         target.commands("user list", "acl list", "quota list", "log dump {log}", "log verify {log}", "version")
-        | target.commands("doctor configs acls")
+        | target.commands("doctor configs acls", "doctor identity", "user sessions admin")
         | target.routes("users", "acls", "quotas", "session", "/metrics")
     )
     facts |= target.post(CHANGES)
@@ -286,6 +286,8 @@ def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
         "quota delete --user alice --yes",
         "acl delete --principal alice --topic source --yes",
         "user delete alice --yes",
+        "user create dave",
+        "user revoke dave --yes",
     )
 
 
@@ -355,6 +357,8 @@ def _tour_cluster(target: Target, directory: Path, observe: Callable[[Queries], 
         "remote flush",
         "profile set staging -b {source}",
     )
+    # The fields of a finding appear only if there is one.
+    target.change("topic alter payments min.insync.replicas=1 --yes")
     address = target.nodes[0].bootstrap
     _join_groups(address)
     producer = Producer({"bootstrap.servers": address, "transactional.id": "open", "transaction.timeout.ms": 900_000})
@@ -387,6 +391,8 @@ def _tour_cluster(target: Target, directory: Path, observe: Callable[[Queries], 
         "replay orders --to applied --yes",
         "config unset retention.ms --topic orders --yes",
         "leader elect orders --dry-run",
+        "node demote 3 --yes",
+        "node reinstate 3 --yes",
         "move cancel --all --yes",
         "link promote old --failover --yes",
         "link delete old --yes",
@@ -415,6 +421,35 @@ def _tour_tables(cluster: Target, observe: Callable[[Queries], Facts]) -> Facts:
         with target.send(target.nodes[0], f"HEAD {path}", {}) as response:
             facts[f"tables: HEAD {path}"] = {f"status {response.status}"}
     return facts | target.change("table rebuild clicks --yes", "topic delete views --yes", "table drop views --yes")
+
+
+def _tour_loss(binary: Path, observe: Callable[[Queries], Facts]) -> Facts:
+    """Elect a replica that lacks a record, which the former leader then sets aside."""
+    with Cluster(binary, settings=settings_of(LONG_BROKER_SESSION)) as cluster:
+        probes.enable(cluster.nodes)
+        cluster.start()
+        leader, follower, other = cluster.nodes
+        target = Target("loss", Tool(binary, other.bootstrap), [leader], {})
+        with other.connect() as connection:
+            create_assigned_topic(connection, "orders", [[leader.node_id, follower.node_id]])
+        cluster.catch_up()
+        target.tool.text("produce", "orders", '{"id": 1}', *LONG_TIMEOUTS)
+        facts = target.change("schema infer orders")
+        follower.stop()
+        target.change("produce orders")
+        leader.stop()
+        follower.start()
+
+        def is_elected() -> bool:
+            target.tool.run("leader", "elect", "orders", "--unclean", "--yes")
+            return follower.describe("orders")[0].leader == follower.node_id
+
+        eventually("the follower is elected", is_elected)
+        leader.start()
+        eventually("the record is set aside", lambda: target.tool.run("set-aside", "print", "orders").stdout)
+        facts |= observe(target.commands("set-aside list", "set-aside print orders") | target.routes("/metrics"))
+        facts["loss: GET /metrics"] = {it for it in facts["loss: GET /metrics"] if "set_aside" in it}
+        return facts | target.change("set-aside discard orders --yes")
 
 
 def _tour_dev(binary: Path) -> Facts:
