@@ -32,7 +32,7 @@ variables (default; default with --long):
   KILL_ROUNDS          rounds of kills in the replication and transaction tests (2; 5)
   CHAOS_FAULTS         faults to inject (8; 47)
   CHAOS_RECORDS        records that must be acknowledged before the faults stop (0)
-  CHAOS_SEED           seed of the fault schedule (the current time)
+  CHAOS_SEED           seed of the fault schedule (the current time, or a fixed one in the clients tier)
   POWER_CUT_SEED       seed of the choice of nodes in repeated power cuts (a new one in each run)
   PYTEST_ADDOPTS       more options for pytest, such as "-k headers"
 
@@ -41,7 +41,7 @@ The logs of the last run are in .cache/logs.
 TIER_HELP = {
     "default": "run the core's Rust tests, three nodes, and a normal path and a failure of each feature",
     "internals": "run only the other Rust tests, the simulator's fixed seeds, stored formats and structure checks",
-    "clients": "run only the linters, and the basic tests that need Java, Go, Node.js or other programs",
+    "clients": "run only the linters, brief chaos, and the basic tests that need Java, Go, Node.js or other programs",
     "full": "run all three, all other cases of each feature, planted bugs, chaos and the upgrade",
     "long": "run all tests at full size, with a release build; some need root",
 }
