@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chronik_metadata::{
-    Applied, BatchOutcome, COMMANDS_PER_BATCH_MAX, CommandBatch, FORMAT_VERSION_MAX, ProposalDone,
-    ProposeError, REQUESTS_OUTSTANDING_MAX, RequestId, RequestStatus,
+    Applied, BatchOutcome, COMMANDS_PER_BATCH_MAX, CommandBatch, CommandKind, FORMAT_VERSION_MAX,
+    ProposalDone, ProposeError, REQUESTS_OUTSTANDING_MAX, RequestId, RequestStatus,
 };
 use chronik_types::{LogIndex, MonotonicMs, Term};
 use prost::Message as _;
@@ -418,13 +418,16 @@ fn check_batch(batch: &CommandBatch) -> Result<(), ProposeError> {
             unknown_command,
         });
     }
-    let in_force = batch.format_version;
-    match batch.commands.iter().find(|command| in_force < command.format_version()) {
-        None => Ok(()),
-        Some(command) => Err(ProposeError::FormatNotInForce {
-            command: command.name(),
-            needed: command.format_version(),
-            in_force,
-        }),
+    let mut in_force = batch.format_version;
+    for command in &batch.commands {
+        let needed = command.format_version();
+        if in_force < needed {
+            return Err(ProposeError::FormatNotInForce { command: command.name(), needed, in_force });
+        }
+        // The commands after this one are applied only by nodes that support its format.
+        if let Some(CommandKind::SetFormatVersion(raise)) = &command.kind {
+            in_force = in_force.max(raise.format_version);
+        }
     }
+    Ok(())
 }

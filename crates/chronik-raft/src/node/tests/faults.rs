@@ -214,6 +214,19 @@ fn a_standalone_node_raises_the_format_before_its_broker_registers() {
 }
 
 #[test]
+fn a_batch_may_use_the_format_that_it_has_raised() {
+    let mut cluster = Cluster::with_leader();
+    let raise = || chronik_metadata::SetFormatVersion::new(FORMAT_VERSION_MAX).into();
+    let newer = || chronik_metadata::SetSafeMinIsr { is_enabled: true }.into();
+    for (commands, is_accepted) in [(vec![newer(), raise()], false), (vec![raise(), newer()], true)] {
+        let outcome = cluster.submit(1, CommandBatch::new(commands));
+        cluster.pass_ms(500);
+        assert_eq!(outcome.lock().take().expect("it has completed").is_ok(), is_accepted);
+        assert_eq!(cluster.node(0).image.has_safe_min_isr(), is_accepted);
+    }
+}
+
+#[test]
 fn the_format_rises_only_by_a_proposal_and_stops_nodes_that_lack_it() {
     let mut cluster = Cluster::with_leader();
     for at in 0..3 {
