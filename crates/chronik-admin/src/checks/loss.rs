@@ -25,7 +25,9 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let topics = |is_found: fn(usize, usize) -> bool| -> Vec<&Arc<str>> {
         let topics = snapshot.layout.topics.iter().filter(|(name, topic)| {
             let min = snapshot.settings.get(*name).map(|settings| settings.min_in_sync);
-            !topic.is_internal && min.is_some_and(|min| is_found(topic.replica_count(), min))
+            // `check_internal_replicas` has the advice for an internal topic that lacks replicas.
+            let lacks_replicas = topic.is_internal && topic.replica_count() < wanted_replicas(snapshot);
+            !lacks_replicas && min.is_some_and(|min| is_found(topic.replica_count(), min))
         });
         topics.map(|(name, _)| name).collect()
     };
@@ -36,8 +38,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
             "{}: the replication factor is 1, so losing a node loses data",
             abbreviated_list(&single)
         );
-        let replicas = snapshot.layout.nodes.len().min(REPLICAS_WANTED);
-        findings.push(finding(sentence, &single, &format!("replicas={replicas}")));
+        findings.push(finding(sentence, &single, &format!("replicas={}", wanted_replicas(snapshot))));
     }
     let loose = topics(|replicas, min| replicas > 1 && min == 1);
     if !loose.is_empty() {
@@ -59,15 +60,21 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Reports the internal topics of groups if they have fewer replicas than the cluster allows, up to three.
-pub(super) fn check_offsets(snapshot: &Snapshot) -> Vec<Finding> {
+/// The number of replicas that the cluster allows, up to three.
+fn wanted_replicas(snapshot: &Snapshot) -> usize {
+    snapshot.layout.nodes.len().min(REPLICAS_WANTED)
+}
+
+/// Reports the internal topics that have fewer replicas than they should.
+pub(super) fn check_internal_replicas(snapshot: &Snapshot) -> Vec<Finding> {
     let topics = [
         ("__consumer_offsets", "committed offsets"),
         ("__share_group_state", "acknowledgements of share groups"),
+        ("__transaction_state", "the outcomes of transactions"),
     ];
     let findings = topics.into_iter().filter_map(|(name, content)| {
         let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
-        let (replicas, wanted) = (topic.replica_count(), snapshot.layout.nodes.len().min(REPLICAS_WANTED));
+        let (replicas, wanted) = (topic.replica_count(), wanted_replicas(snapshot));
         let sentence =
             format!("{name} has {replicas} of {wanted} replicas: losing a node may lose {content}");
         (replicas < wanted).then(|| finding(sentence, &[name], &format!("replicas={wanted}")))

@@ -146,7 +146,7 @@ pub(crate) fn run_protocol_checks(
     let mut findings = check(snapshot);
     nodes::add_last_fetch_time(client, snapshot, &mut findings, deadline);
     findings.extend(loss::check_elections(client, &snapshot.layout, deadline));
-    findings.extend(loss::check_offsets(snapshot));
+    findings.extend(loss::check_internal_replicas(snapshot));
     findings.extend(dead_letters::check(client, snapshot, deadline));
     findings.extend(racks::check(snapshot));
     findings.extend(quorum::check_racks(snapshot));

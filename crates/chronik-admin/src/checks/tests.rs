@@ -272,15 +272,35 @@ fn node_that_leads_the_busy_topics_is_reported() {
 }
 
 #[test]
+fn minimum_isr_of_internal_topics_is_checked() {
+    let run = |topic: &str| {
+        let mut snapshot = cluster(&[1, 2, 3], &[topic]);
+        snapshot.layout.topics.values_mut().for_each(|topic| topic.is_internal = true);
+        messages(loss::check(&snapshot).into_iter().chain(loss::check_internal_replicas(&snapshot)))
+    };
+    assert_eq!(run("__consumer_offsets 2 1,2,3/1,2,3"), [""; 0]);
+    assert_eq!(
+        run("__consumer_offsets 1 1,2,3/1,2,3"),
+        ["__consumer_offsets: min.insync.replicas is 1, so acks=all may write to only one replica"]
+    );
+    assert_eq!(
+        run("__transaction_state 2 1,2/1,2"),
+        ["__transaction_state has 2 of 3 replicas: losing a node may lose the outcomes of transactions"]
+    );
+}
+
+#[test]
 fn offsets_topic_with_too_few_replicas_is_reported() {
-    let run = |active: &[i32]| messages(loss::check_offsets(&cluster(active, &["__consumer_offsets 1 1/1"])));
+    let run = |active: &[i32]| {
+        messages(loss::check_internal_replicas(&cluster(active, &["__consumer_offsets 1 1/1"])))
+    };
     assert_eq!(run(&[1]), [""; 0]);
     assert_eq!(
         run(&[1, 2, 3]),
         ["__consumer_offsets has 1 of 3 replicas: losing a node may lose committed offsets"]
     );
     assert_eq!(
-        messages(loss::check_offsets(&cluster(&[1, 2, 3], &["__share_group_state 1 1,2/1,2"]))),
+        messages(loss::check_internal_replicas(&cluster(&[1, 2, 3], &["__share_group_state 1 1,2/1,2"]))),
         ["__share_group_state has 2 of 3 replicas: losing a node may lose acknowledgements of share groups"]
     );
 }
