@@ -11,6 +11,7 @@ imagePullSecrets: []
 
 # Broker settings, by Chronik's or Kafka's names (docs/configuration.md). A change causes a rolling update.
 config:
+  # Clusters that release 0.6.0 or earlier has created would default to 1.
   min.insync.replicas: 2
   # Set this once the cluster runs, so that empty volumes never become a new cluster.
   # cluster.bootstrap.enabled: false

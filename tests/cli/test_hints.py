@@ -263,7 +263,7 @@ class Case:
 
 # In this order, on three nodes with a bucket. `seen` is a topic with a record, which the group `readers` has read.
 CASES = [
-    Case("c topic create -- -loose end.; c doctor loss", "topic alter", "-loose"),
+    Case("c topic create min.insync.replicas=1 -- -loose end.; c doctor loss", "topic alter", "-loose"),
     Case("c topic list 'none.*'", "topic list --all", "__consumer_offsets"),
     Case("c topic alter seen", "topic alter orders", "retention.ms", values=(("orders", "seen"),)),
     Case("c topic create a=b", "topic create refunds", "refunds"),

@@ -26,7 +26,8 @@ pytestmark = [
 
 TOPIC, GROUP = "orders", "billing"
 RECORDS = 1000
-CONFIGS = SMALL_INTERNAL_TOPICS | LONG_BROKER_SESSION
+# The last in-sync replica of each topic must be its only complete one, so that no other is eligible.
+CONFIGS = SMALL_INTERNAL_TOPICS | LONG_BROKER_SESSION | {"min.insync.replicas": "1"}
 
 NewCluster = Callable[..., Cluster]
 
@@ -45,7 +46,7 @@ def unstarted(new_cluster: NewCluster, configs: dict[str, str] | None = None) ->
 def leave_one_in_sync(cluster: Cluster, site: Site) -> Node:
     """Write records and an offset to three replicas, and stop the followers. Return the leader."""
     cluster.start()
-    site.create_topic(TOPIC, 1, {"min.insync.replicas": "1"}, [1, 2, 3])
+    site.create_topic(TOPIC, 1, replicas=[1, 2, 3])
     site.write(TOPIC, RECORDS)
     site.commit(GROUP, TOPIC, [7])
     first, second, third = cluster.nodes

@@ -125,7 +125,7 @@ def test_intact_replicas_lead_if_all_are_killed_and_one_disk_is_emptied(binary: 
     with Cluster(binary) as cluster, contextlib.ExitStack() as faults:
         slow = injected(cluster, "delayed-fsync", "", delay_ms=50)
         cluster.start()
-        topic = TrackedTopic(cluster, partitions=3)
+        topic = TrackedTopic(cluster, "min.insync.replicas=1", partitions=3)
         topic.write(100)
         for node in cluster.nodes:
             faults.enter_context(slow(node))

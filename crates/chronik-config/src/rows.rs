@@ -413,8 +413,9 @@ settings! {
         "num.partitions" num_partitions: i32 = "3" in 1..=INT;
         /// The default replication factor of a new topic, capped at the number of nodes.
         "replication.factor" replication_factor: i16 = "3" in 1..=32_767, alias "default.replication.factor";
-        /// The minimum number of in-sync replicas for a write with `acks=all` to succeed.
-        "min.insync.replicas" min_insync_replicas: i32 = "1" in 1..=INT,
+        /// The minimum number of in-sync replicas for a write with `acks=all` to succeed. The default is 1 for all topics
+        /// if the cluster was created by release 0.6.0 or earlier, with Kafka's file or variables, or by an import.
+        "min.insync.replicas" min_insync_replicas: i32 = "1" in 1..=INT, shown "2 for topics with three or more replicas, otherwise 1",
             topic ("min.insync.replicas", "How many replicas must be in sync for a produce with acks=all to be \
                 accepted.") => Dynamic;
         /// Whether leadership returns to the preferred replica automatically, a few seconds after that replica is

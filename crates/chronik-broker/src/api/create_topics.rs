@@ -22,7 +22,7 @@ use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::audit::Logger;
 use crate::authorization::Permissions;
 use crate::broker::Broker;
-use crate::config::{TOPIC_CONFIGS, TopicOverrides};
+use crate::config::TOPIC_CONFIGS;
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
@@ -319,13 +319,14 @@ fn created(broker: &Broker, name: &str, planned: &PlannedTopic, has_details: boo
     CreatableTopicResult {
         num_partitions: i32::try_from(planned.replicas.len()).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(planned.replication_factor()).unwrap_or(i16::MAX),
-        configs: Some(effective_configs(broker, &planned.configs)),
+        configs: Some(effective_configs(broker, planned)),
         ..result
     }
 }
 
-fn effective_configs(broker: &Broker, overrides: &TopicOverrides) -> Vec<CreatableTopicConfigs> {
-    let values = broker.cluster.configs.values();
+fn effective_configs(broker: &Broker, planned: &PlannedTopic) -> Vec<CreatableTopicConfigs> {
+    let (image, overrides) = (broker.cluster.metadata.image(), &planned.configs);
+    let values = broker.cluster.configs.values().for_new_topic(&image, planned.replication_factor());
     TOPIC_CONFIGS
         .iter()
         .filter(|def| values.lists_for_topic(def.name, overrides))

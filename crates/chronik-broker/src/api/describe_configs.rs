@@ -232,7 +232,7 @@ fn describe_topic(
     let none = TopicOverrides::new();
     let overrides =
         image.configs(&ConfigResource::Topic(Arc::clone(&topic.name))).map_or(&none, |found| found);
-    let values = broker.cluster.configs.values();
+    let values = broker.cluster.configs.values().for_topic(&image, name);
     let defs =
         TOPIC_CONFIGS.iter().filter(|def| wanted(def.name) && values.lists_for_topic(def.name, overrides));
     Ok(defs.map(|def| topic_config(broker, def, overrides, &values, detail)).collect())

@@ -25,7 +25,7 @@ use crate::audit::Audit;
 use crate::clock::SharedClock;
 use crate::config::{
     BALANCE_ENABLED, BalanceConfig, BrokerConfig, BrokerConfigs, DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX,
-    MIN_INSYNC_REPLICAS, MOVE_BYTES_PER_SECOND, REPLACE_AFTER_MS, topic_log_config,
+    MOVE_BYTES_PER_SECOND, REPLACE_AFTER_MS, topic_log_config,
 };
 use crate::connection::Connections;
 use crate::random::Random;
@@ -261,8 +261,7 @@ impl Cluster {
 
     /// Returns a topic's effective `min.insync.replicas`. Called for every produce with `acks=all`.
     pub(crate) fn min_insync_replicas(&self, image: &MetadataImage, topic: &Arc<str>) -> usize {
-        let own = image.config(&ConfigResource::Topic(Arc::clone(topic)), MIN_INSYNC_REPLICAS);
-        own.and_then(|value| value.parse().ok()).unwrap_or_else(|| self.configs.min_insync_replicas())
+        self.configs.min_insync_replicas(image, topic)
     }
 
     /// Returns a topic's effective `min.insync.replicas`.

@@ -87,6 +87,9 @@ pub struct BrokerConfig {
     pub build: Build,
     /// The metadata format of a cluster that this node bootstraps.
     pub initial_format: u32,
+    /// Whether the configuration was written for Kafka, so that a cluster that this node bootstraps has Kafka's default
+    /// of `min.insync.replicas`.
+    pub has_kafka_defaults: bool,
     /// The memory of all incremental fetch sessions, in bytes.
     pub fetch_session_bytes_max: u64,
     /// The memory for records in unsent consumer responses, in bytes. Beyond it, responses use file regions.
@@ -158,6 +161,7 @@ impl Default for BrokerConfig {
             external_endpoints: Vec::new(),
             build: Build::default(),
             initial_format: FORMAT_VERSION_MAX,
+            has_kafka_defaults: false,
             fetch_session_bytes_max: 80_000_000,
             response_record_bytes_max: 256 << 20,
             main_listener: "PLAINTEXT".to_owned(),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use chronik_metadata::{Command, CommandBatch, MetadataImage, SetFormatVersion};
+use chronik_metadata::{
+    Command, CommandBatch, GUARANTEE_FORMAT, MetadataImage, SetFormatVersion, SetSafeMinIsr,
+};
 use chronik_types::{MonotonicMs, NodeId, Now};
 
 use super::Controller;
@@ -11,19 +13,25 @@ use super::Controller;
 const RETRY_MS: u64 = 1_000;
 
 impl Controller {
-    /// Returns the command that raises the format in the batch of this node's registration, if any. A new cluster gets
-    /// its format with its id, so the batch is refused if the image was outdated.
-    pub(super) fn format_at_registration(&self, is_new_cluster: bool) -> Option<Command> {
+    /// Returns the commands that raise the format in the batch of this node's registration, if any. A new cluster gets
+    /// its format and that format's defaults with its id, so the batch is refused if the image was outdated.
+    pub(super) fn format_at_registration(&self, is_new_cluster: bool) -> Vec<Command> {
         let config = &self.cluster.config;
         let format = if is_new_cluster {
             config.initial_format
         } else if config.build.auto_finalizes && !self.cluster.is_in_cluster() {
             config.build.format_max
         } else {
-            return None;
+            return Vec::new();
         };
-        (self.cluster.metadata.image().format_version() < format)
-            .then(|| SetFormatVersion::new(format).into())
+        let (current, mut commands) = (self.cluster.metadata.image().format_version(), Vec::new());
+        if current < format {
+            commands.push(SetFormatVersion::new(format).into());
+        }
+        if is_new_cluster && GUARANTEE_FORMAT <= format.max(current) && !config.has_kafka_defaults {
+            commands.push(SetSafeMinIsr { is_enabled: true }.into());
+        }
+        commands
     }
 
     /// Describes each node that prevents `format`. An offline node may already have been rolled back.

@@ -59,7 +59,8 @@ impl Controller {
         crate::config::check_unmanaged(&planned.configs)?;
         self.check_registry(image, &planned.configs)?;
         let policy = self.cluster.configs.topic_policy(image, &wanted.name);
-        policy.check_new(&wanted.name, &planned.configs, &self.cluster.configs.values())?;
+        let values = self.cluster.configs.values().for_new_topic(image, planned.replication_factor());
+        policy.check_new(&wanted.name, &planned.configs, &values)?;
         policy.check_partitions(&wanted.name, planned.replicas.len())?;
         policy.check_replicas(&wanted.name, planned.replication_factor())?;
         Ok(planned)

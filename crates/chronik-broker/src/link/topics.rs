@@ -79,9 +79,14 @@ impl Links {
         let names: Vec<_> = wanted.iter().map(String::as_str).filter(needs_configs).collect();
         let mut described = session.source.topic_configs(&view.origin, &names).await?;
         let (image, mut plan) = (self.image(), TopicPlan::default());
-        let rules =
-            TopicRules { configs: &self.cluster.configs, image: &image, link_configs: &link.topic_configs };
         let mut placer = Placer::new(&image);
+        let new_replica_count = placer.clamp_factor(self.cluster.config.replication_factor.into());
+        let rules = TopicRules {
+            configs: &self.cluster.configs,
+            image: &image,
+            link_configs: &link.topic_configs,
+            new_replica_count,
+        };
         let schemas = self.cluster.config.schema_registry_topic.as_str();
         let has_schemas = match (image.mirror_named(schemas), image.topic(schemas)) {
             (Some(mirror), Some(topic)) => mirror.link == link.name && mirror.topic_id.get() == topic.id,
@@ -124,9 +129,7 @@ impl Links {
                     let planned = configs.map_err(unreadable).and_then(|configs| {
                         let followed =
                             rules.follow_with_schemas(schemas, name, &configs, &TopicOverrides::new());
-                        let replica_count =
-                            placer.clamp_factor(self.cluster.config.replication_factor.into());
-                        found.extend(differences(source, replica_count, Some(&followed)));
+                        found.extend(differences(source, new_replica_count, Some(&followed)));
                         self.plan_mirror(&image, &mut placer, link, (name, source), followed.copied)
                     });
                     match &planned {

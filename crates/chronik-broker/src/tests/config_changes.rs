@@ -1,5 +1,6 @@
 //! `AlterConfigs`, `IncrementalAlterConfigs` and `ListConfigResources`, and the effects of config changes.
 
+mod default_min_isr;
 mod groups;
 mod schemas;
 mod topic_policy;

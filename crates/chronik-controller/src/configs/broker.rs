@@ -11,7 +11,8 @@ use parking_lot::{Mutex, RwLock};
 use super::accepted::{accepted_configs, find_if_set};
 use super::{AllowedValues, BrokerValues, ConfigSource, ConfigType, Loggers, TOPIC_CONFIGS, TopicConfigDef};
 use super::{
-    ReloadTls, SETTINGS, SettingDef, Settings, TopicOverrides, TopicPolicy, effective, entry_if_set, ignored,
+    MIN_INSYNC_REPLICAS, ReloadTls, SETTINGS, SettingDef, Settings, TopicOverrides, TopicPolicy, effective,
+    entry_if_set, ignored,
 };
 use crate::balance::NODES_JOINING_CONFIG;
 use crate::roles::{TopicOperation, allows};
@@ -75,7 +76,7 @@ pub struct BrokerConfigs {
     /// Sorted by name. Includes the broker synonym of every topic config.
     entries: Vec<BrokerConfigEntry>,
     values: RwLock<BrokerValues>,
-    /// A cache of `min.insync.replicas`, which every `acks=all` produce reads.
+    /// A cache of `min.insync.replicas`, which every `acks=all` produce reads; 0 if it is not set.
     min_insync_replicas: AtomicUsize,
     /// Locked while the values change, so that the listener sees changes in order.
     listener: Mutex<Option<ValuesListener>>,
@@ -98,7 +99,7 @@ impl BrokerConfigs {
             node_id,
             entries: with_compatibility_entries(with_topic_defaults(entries, given)),
             values: RwLock::default(),
-            min_insync_replicas: AtomicUsize::new(1),
+            min_insync_replicas: AtomicUsize::new(0),
             listener: Mutex::new(None),
             loggers: OnceLock::new(),
             reload_tls: OnceLock::new(),
@@ -122,8 +123,7 @@ impl BrokerConfigs {
 
     fn put(&self, values: BrokerValues) {
         let settings = values.applied_to(Settings::default());
-        self.min_insync_replicas
-            .store(usize::try_from(settings.min_insync_replicas).unwrap_or(1), Ordering::Relaxed);
+        self.min_insync_replicas.store(values.get_or(MIN_INSYNC_REPLICAS, 0), Ordering::Relaxed);
         match TopicPolicy::parse(&settings) {
             Ok(policy) => *self.topic_policy.write() = Arc::new(policy),
             Err(error) => tracing::warn!("Ignoring the stored topic policy; set it again: {error}"),
@@ -192,9 +192,15 @@ impl BrokerConfigs {
         self.loggers.get().map(|loggers| &**loggers)
     }
 
-    /// The default `min.insync.replicas` for topics that do not override it.
-    pub fn min_insync_replicas(&self) -> usize {
-        self.min_insync_replicas.load(Ordering::Relaxed)
+    /// A topic's effective `min.insync.replicas`: its own, the broker's, or else the default for its replica count.
+    pub fn min_insync_replicas(&self, image: &MetadataImage, topic: &Arc<str>) -> usize {
+        let own = image.config(&ConfigResource::Topic(Arc::clone(topic)), MIN_INSYNC_REPLICAS);
+        own.and_then(|value| value.parse().ok()).unwrap_or_else(|| {
+            match self.min_insync_replicas.load(Ordering::Relaxed) {
+                0 => image.default_min_isr(topic),
+                set => set,
+            }
+        })
     }
 
     /// All configs, sorted by name.
@@ -262,6 +268,11 @@ impl BrokerConfigs {
         }
         if let Some(name) = def.broker_synonym {
             synonyms.extend(self.synonyms(name, values));
+        }
+        if let Some(default) = values.topic_default(def.name)
+            && let Some(synonym) = synonyms.iter_mut().find(|it| it.source == ConfigSource::Default)
+        {
+            synonym.value = Some(default.to_owned());
         }
         DescribedConfig { value: Some(value.to_owned()), source: source_of(&synonyms), synonyms }
     }

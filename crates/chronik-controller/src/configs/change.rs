@@ -341,7 +341,7 @@ impl BrokerConfigs {
             *value = def.normalize(value).map_err(invalid_config)?;
         }
         next.extend(changed.clone());
-        let values = self.values();
+        let values = self.values().for_topic(image, name);
         if COMPACTION_LAGS.iter().any(|name| current.get(*name) != next.get(*name)) {
             check_topic_constraints(&next, &values).map_err(invalid_config)?;
         }

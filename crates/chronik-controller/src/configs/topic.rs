@@ -298,7 +298,9 @@ where
     if let Some(found) = def.broker_synonym.and_then(|synonym| broker.find(synonym)) {
         return found;
     }
-    (table::derived_default(def.name, overrides, broker).unwrap_or(def.default), ConfigSource::Default)
+    let derived =
+        broker.topic_default(def.name).or_else(|| table::derived_default(def.name, overrides, broker));
+    (derived.unwrap_or(def.default), ConfigSource::Default)
 }
 
 /// Parses a config's effective value. Falls back to the default if a value stored by another version does not parse.

@@ -7,7 +7,7 @@ use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage, SCHEMA_REGISTRY
 use chronik_types::NodeId;
 
 use super::remote_rules::{BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST};
-use super::{ConfigSource, Settings, TopicOverrides, UPLOAD_FIRST, Value, ignored};
+use super::{ConfigSource, MIN_INSYNC_REPLICAS, Settings, TopicOverrides, UPLOAD_FIRST, Value, ignored};
 use crate::ranking::LEADER_RACKS;
 
 /// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
@@ -17,6 +17,8 @@ pub struct BrokerValues {
     dynamic_default: Arc<ConfigMap>,
     given: Arc<ConfigMap>,
     has_remote_storage: bool,
+    /// The default `min.insync.replicas` of the topic that these values are resolved for.
+    default_min_isr: Option<Arc<str>>,
 }
 
 impl BrokerValues {
@@ -34,6 +36,27 @@ impl BrokerValues {
     #[must_use]
     pub fn with_remote_storage(self, has_remote_storage: bool) -> Self {
         Self { has_remote_storage, ..self }
+    }
+
+    /// Resolves the defaults of an existing topic.
+    #[must_use]
+    pub fn for_topic(self, image: &MetadataImage, topic: &str) -> Self {
+        self.with_default_min_isr(image.default_min_isr(topic))
+    }
+
+    /// Resolves the defaults of a topic that is to be created with this many replicas.
+    #[must_use]
+    pub fn for_new_topic(self, image: &MetadataImage, replica_count: usize) -> Self {
+        self.with_default_min_isr(image.default_min_isr_of_new_topic(replica_count))
+    }
+
+    fn with_default_min_isr(self, min_isr: usize) -> Self {
+        Self { default_min_isr: Some(min_isr.to_string().into()), ..self }
+    }
+
+    /// The default of a topic config, if it depends on the topic that these values are resolved for.
+    pub(super) fn topic_default(&self, name: &str) -> Option<&str> {
+        self.default_min_isr.as_deref().filter(|_| name == MIN_INSYNC_REPLICAS)
     }
 
     /// Whether this broker has a bucket, so that topics can be tiered.
@@ -72,8 +95,7 @@ impl BrokerValues {
         Self {
             dynamic: set_on(ConfigResource::Broker(node_id)),
             dynamic_default: set_on(ConfigResource::BrokerDefault),
-            given: Arc::clone(&self.given),
-            has_remote_storage: self.has_remote_storage,
+            ..self.clone()
         }
     }
 

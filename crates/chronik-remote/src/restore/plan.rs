@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use chronik_metadata::{
-    AddAcl, AddTable, Command, ConfigResource, CreateTopic, METADATA_VERSION, MetadataImage,
-    NODES_LEAVING_CONFIG, PartitionKey, RaiseLeaderEpoch, RaiseProducerId, RemoteHead, RestoreHead,
-    RestoreMirror, SUPPORTED_FEATURES, SetClientQuota, SetConfig, SetDelegationToken, SetFeatureLevel,
-    SetRestoredEnds, SetScramCredential, TopicImage,
+    AddAcl, AddTable, Command, ConfigResource, CreateTopic, GUARANTEE_FORMAT, METADATA_VERSION,
+    MetadataImage, NODES_LEAVING_CONFIG, PartitionKey, RaiseLeaderEpoch, RaiseProducerId, RemoteHead,
+    RestoreHead, RestoreMirror, SUPPORTED_FEATURES, SetClientQuota, SetConfig, SetDelegationToken,
+    SetFeatureLevel, SetRestoredEnds, SetSafeMinIsr, SetScramCredential, TopicImage,
 };
 use chronik_types::{PartitionIndex, TopicId};
 use prost::Message as _;
@@ -85,6 +85,9 @@ pub fn settings_batches(source: &Source, image: &MetadataImage) -> Vec<Vec<Comma
                 configs.map(|(name, value)| SetConfig::new(resource, name, Some(value.clone())).into()),
             );
         }
+    }
+    if old.has_safe_min_isr() != image.has_safe_min_isr() && GUARANTEE_FORMAT <= image.format_version() {
+        commands.push(SetSafeMinIsr { is_enabled: old.has_safe_min_isr() }.into());
     }
     let deleted_topics = old.deleted_topics_to_restore().map(Command::from);
     let tables = old.tables().map(|table| Command::from(AddTable::new(table)));

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_metadata::{
-    AclMessage, AddAcl, Command, ConfigResource, MetadataImage, NoteFlush, PartitionKey, QuotaEntityMessage,
-    QuotaNameMessage, SHARE_VERSION, SetClientQuota, SetConfig, SetFeatureLevel, SetScramCredential,
+    AclMessage, AddAcl, Command, ConfigResource, GUARANTEE_FORMAT, MetadataImage, NoteFlush, PartitionKey,
+    QuotaEntityMessage, QuotaNameMessage, SHARE_VERSION, SetClientQuota, SetConfig, SetFeatureLevel,
+    SetFormatVersion, SetSafeMinIsr, SetScramCredential,
 };
 use chronik_remote::flush::heads_digest;
 use chronik_remote::inspect;
@@ -127,6 +128,23 @@ fn settings_return_unless_they_name_the_lost_nodes() {
     assert_eq!((after.acls(), after.feature_level(&SHARE_VERSION)), (before.acls(), 0));
     assert!(after.scram_credentials().eq(before.scram_credentials()));
     assert!(after.all_client_quotas().eq(before.all_client_quotas()));
+}
+
+#[test]
+fn restored_cluster_has_the_default_minimum_isr_of_the_lost_one() {
+    let choice = |is_enabled| {
+        vec![SetFormatVersion::new(GUARANTEE_FORMAT).into(), SetSafeMinIsr { is_enabled }.into()]
+    };
+    for is_enabled in [false, true] {
+        let (mut old, new) = (lost_cluster(), Cluster::new());
+        old.apply(choice(is_enabled));
+        old.checkpoint(0);
+        new.apply(choice(!is_enabled));
+        for batch in settings_batches(&run(Source::choose(&old.store())).unwrap(), &new.image()) {
+            new.apply(batch);
+        }
+        assert_eq!(new.image().has_safe_min_isr(), is_enabled);
+    }
 }
 
 #[test]

@@ -43,6 +43,7 @@ impl Config {
                     port: listener.advertised.as_ref().map_or(listener.port, |(_, port)| *port),
                 })
                 .collect(),
+            has_kafka_defaults: self.values.has_kafka_source,
             recovers_quorum: self.quorum_recover.is_some(),
             cluster_nodes: self.cluster_nodes(),
             kraft: self.kraft.as_ref().map(|kraft| KraftConfig {
@@ -389,6 +390,12 @@ mod tests {
         let entry = |name: &str| entries.iter().find(|entry| entry.name.ends_with(name)).expect(name);
         assert!(entry("client.secret").is_sensitive);
         assert_eq!(entry("queued.max.requests").value.as_deref(), Some("7"));
+    }
+
+    #[test]
+    fn only_kafkas_sources_select_kafkas_defaults() {
+        assert!(!config(&["--num-partitions=1"]).broker(9092).has_kafka_defaults);
+        assert!(config(&["--override", "num.partitions=1"]).broker(9092).has_kafka_defaults);
     }
 
     #[test]

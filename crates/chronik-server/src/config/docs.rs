@@ -326,7 +326,7 @@ pub fn markdown() -> String {
          - In a file or in Kafka's variables, the prefix `listener.name.external.` applies an `ssl.` setting, `sasl.enabled.mechanisms`,\n  \
          `MECHANISM.sasl.jaas.config`, a `sasl.oauthbearer.` setting, `connections.max.reauth.ms` or\n  \
          `max.connection.creation.rate` to the listener EXTERNAL only.\n\
-         - With any of Kafka's sources, `num.partitions` defaults to 1, as in Kafka.\n",
+         - With any of Kafka's sources, `num.partitions` and a new cluster's `min.insync.replicas` default to 1, as in Kafka.\n",
     );
     let mut section = "";
     for spec in SETTINGS {

@@ -185,6 +185,8 @@ pub struct Values {
     per_listener: BTreeMap<String, (String, SettingSource)>,
     /// Defaults that a source implies, overriding those of the table.
     defaults: BTreeMap<&'static str, &'static str>,
+    /// Whether any of Kafka's sources was read: a `server.properties`, its images' variables or `--override`.
+    pub(super) has_kafka_source: bool,
     listeners: KafkaListeners,
     warnings: Vec<String>,
     notes: Vec<String>,

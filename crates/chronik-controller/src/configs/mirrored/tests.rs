@@ -3,7 +3,7 @@
 //! Configs are written as `a=1 b=2`. At the source, `^` marks a broker's value and `_` a default.
 
 use chronik_metadata::{
-    Command, CommandBatch, ConfigResource, CreateTopic, FORMAT_VERSION_MAX, SetFormatVersion,
+    Command, CommandBatch, ConfigResource, CreateTopic, FORMAT_VERSION_MAX, SetFormatVersion, SetSafeMinIsr,
 };
 use chronik_types::{LogIndex, NodeId, Term, TopicId};
 
@@ -60,7 +60,7 @@ fn after(own: &str, followed: &Followed) -> ConfigMap {
 
 fn new_mirror(broker: &str, link: &str, there: &str) -> Followed {
     let (configs, image) = cluster(broker, &ConfigResource::BrokerDefault, "");
-    TopicRules { configs: &configs, image: &image, link_configs: &map(link) }.follow(
+    TopicRules { configs: &configs, image: &image, link_configs: &map(link), new_replica_count: 1 }.follow(
         "new",
         &source(there),
         &map(""),
@@ -87,10 +87,31 @@ fn configs_of_a_newer_format_are_reported_instead_of_copied() {
     let (configs, _) = cluster("BUCKET", &ConfigResource::BrokerDefault, "");
     let image = apply(&MetadataImage::default(), vec![SetFormatVersion::new(8).into()]);
     let (there, none) = (source("TIERED deletion.protection=true remote.upload.first=true"), map(""));
-    let rules = TopicRules { configs: &configs, image: &image, link_configs: &none };
+    let rules = TopicRules { configs: &configs, image: &image, link_configs: &none, new_replica_count: 1 };
     let followed = rules.follow("new", &there, &none);
     assert_eq!(followed.copied, map("TIERED"));
     assert_eq!(kinds(&followed), "Value Value");
+}
+
+#[test]
+fn inherited_minimum_isr_is_compared_with_the_default_for_the_replicas_of_the_mirror() {
+    let (configs, image) = cluster("", &ConfigResource::BrokerDefault, "");
+    let (image, none) = (apply(&image, vec![SetSafeMinIsr { is_enabled: true }.into()]), map(""));
+    // The mirror's replicas, the source, the mirror's configs and the differences.
+    for (new_replica_count, there, expected, differences) in [
+        (3, "_min.insync.replicas=2", "", ""),
+        (3, "_min.insync.replicas=1", "", ""),
+        (3, "^min.insync.replicas=1", "", ""),
+        (3, "^min.insync.replicas=3", "min.insync.replicas=3", ""),
+        (3, "min.insync.replicas=1", "min.insync.replicas=1", ""),
+        (1, "_min.insync.replicas=1", "", ""),
+        (1, "_min.insync.replicas=2", "min.insync.replicas=2", ""),
+    ] {
+        let rules = TopicRules { configs: &configs, image: &image, link_configs: &none, new_replica_count };
+        let followed = rules.follow("new", &source(there), &none);
+        assert_eq!(followed.copied, map(expected), "{new_replica_count} {there}");
+        assert_eq!(kinds(&followed), differences, "{new_replica_count} {there}");
+    }
 }
 
 #[test]
@@ -169,7 +190,8 @@ fn existing_mirror_follows_valid_changes_and_keeps_local_ones() {
         ("TIERED", "TIERED", "cleanup.policy=compact segment.ms=1", "TIERED segment.ms=1", "Refused"),
     ] {
         let (configs, image) = cluster("BUCKET", &ConfigResource::Topic("t".into()), own);
-        let rules = TopicRules { configs: &configs, image: &image, link_configs: &map("") };
+        let rules =
+            TopicRules { configs: &configs, image: &image, link_configs: &map(""), new_replica_count: 1 };
         let followed = rules.follow("t", &source(there), &map(before));
         assert_eq!((after(own, &followed), &*kinds(&followed)), (map(expected), differences), "{there}");
     }
@@ -206,7 +228,7 @@ fn validation_is_copied_only_with_the_schemas() {
         for (image, has_schemas, copied, differences) in
             [(&image, true, own, ""), (&image, false, "", "NotValidated"), (&old, true, "", "Value")]
         {
-            let rules = TopicRules { configs: &configs, image, link_configs: &none };
+            let rules = TopicRules { configs: &configs, image, link_configs: &none, new_replica_count: 1 };
             let followed = rules.follow_with_schemas(("_schemas", has_schemas), "new", &there, &none);
             assert_eq!((kinds(&followed).as_str(), followed.copied), (differences, map(copied)));
         }
@@ -217,7 +239,7 @@ fn validation_is_copied_only_with_the_schemas() {
 fn only_the_topic_of_the_local_registry_becomes_managed() {
     let (configs, image) = cluster("", &ConfigResource::BrokerDefault, "");
     let (none, managed) = (map(""), "schema.registry.managed=true");
-    let rules = TopicRules { configs: &configs, image: &image, link_configs: &none };
+    let rules = TopicRules { configs: &configs, image: &image, link_configs: &none, new_replica_count: 1 };
     for (topic, copied) in [("_schemas", managed), ("other", "")] {
         let followed = rules.follow_with_schemas(("_schemas", true), topic, &source(managed), &none);
         assert_eq!((kinds(&followed).as_str(), followed.copied), ("", map(copied)));

@@ -61,6 +61,8 @@ pub struct TopicRules<'a> {
     pub image: &'a MetadataImage,
     /// The configs that the link sets.
     pub link_configs: &'a ConfigMap,
+    /// The number of replicas that a new mirror gets.
+    pub new_replica_count: usize,
 }
 
 impl TopicRules<'_> {
@@ -91,7 +93,7 @@ impl TopicRules<'_> {
     /// Plans the configs of a mirror. `before` is what was last copied; only changes since then are applied, so that
     /// local changes stay. A topic that does not exist yet is to be created with [`Followed::copied`].
     pub fn follow(&self, topic: &str, source: &[SourceConfig], before: &ConfigMap) -> Followed {
-        let (values, none) = (self.configs.values(), ConfigMap::new());
+        let (values, none) = (self.values_for(topic), ConfigMap::new());
         let current = self.image.configs(&ConfigResource::Topic(topic.into())).map_or(&none, |found| found);
         let mut followed = Followed { copied: before.clone(), ..Followed::default() };
         let known = known_configs(source, &mut followed.differences);
@@ -151,14 +153,29 @@ impl TopicRules<'_> {
         for (name, (def, there, origin)) in known {
             // The platforms differ in how they spell the defaults of validation.
             let is_unset = origin != Origin::Own && is_validation_config(name) && !next.contains_key(name);
+            let (here, source) = effective(def, &next, &values);
+            // Otherwise each link from a cluster with Kafka's default would advise to give up the safer one.
+            let is_safer_default = name == MIN_INSYNC_REPLICAS
+                && source == ConfigSource::Default
+                && origin != Origin::Own
+                && there == def.default;
             if !is_unset
+                && !is_safer_default
                 && !self.link_configs.contains_key(name)
                 && (!is_tiering(name) || is_source_tiered && is_tiered)
             {
-                followed.compare(name, effective(def, &next, &values).0, &there);
+                followed.compare(name, here, &there);
             }
         }
         followed
+    }
+
+    /// The values that a mirror inherits, or will inherit once it exists.
+    fn values_for(&self, topic: &str) -> BrokerValues {
+        match self.image.topic(topic) {
+            Some(_) => self.configs.values().for_topic(self.image, topic),
+            None => self.configs.values().for_new_topic(self.image, self.new_replica_count),
+        }
     }
 }
 
@@ -204,8 +221,9 @@ fn is_inherited_value_needed(def: &TopicConfigDef, there: &str, values: &BrokerV
         _ => false,
     };
     // The other nodes may lack a setting of this one.
-    let is_same_everywhere =
-        here == there && (here == def.default || origin == ConfigSource::DynamicDefaultBroker);
+    let is_same_everywhere = here == there
+        && (here == def.default
+            || matches!(origin, ConfigSource::Default | ConfigSource::DynamicDefaultBroker));
     !stays_local && !is_same_everywhere
 }
 

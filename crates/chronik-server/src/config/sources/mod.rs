@@ -118,7 +118,8 @@ pub(super) fn read_values(
     if scope == Scope::All {
         variables::read_indirect(&mut kafka, environment, has_file, read, &mut values)?;
     }
-    if has_file || has_variables || !overrides.is_empty() {
+    values.has_kafka_source = has_file || has_variables || !overrides.is_empty();
+    if values.has_kafka_source {
         // Kafka's default, which a configuration written for Kafka relies on.
         values.set_default("num.partitions", "1");
         values.set_default("replica.selector.class", "");
