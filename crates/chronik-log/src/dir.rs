@@ -242,6 +242,8 @@ pub(crate) struct LogDir {
     /// Journal entries that could not be written because the disk was full. They are written once space is available.
     /// Lock order: after a log's `writer` and before `journal`.
     deferred_entries: Mutex<BTreeSet<(TopicPartition, JournalEntryKind)>>,
+    /// Held while a directory gets a partition's name.
+    pub(crate) naming: IoMutex<()>,
     pub(crate) removals: RemovalQueue,
 }
 
@@ -276,6 +278,7 @@ impl LogDir {
             cleaner_offsets_changed: AtomicBool::new(false),
             deferred_entries: Mutex::default(),
             cleaner_offsets: Mutex::default(),
+            naming: IoMutex::default(),
             removals: RemovalQueue::default(),
         }
     }

@@ -144,7 +144,12 @@ impl LogManager {
         let log = Arc::new(log);
         let own = Arc::clone(&log);
         // If this fails, the first append tries again and reports the error.
-        if !log.execute(SyncClass::NewLog, move || drop(own.ensure_created())) {
+        let create = move || {
+            if let Err(error @ LogError::Directory(_)) = own.ensure_created() {
+                tracing::error!(partition = %own.partition, %error, "the replica rejects all writes");
+            }
+        };
+        if !log.execute(SyncClass::NewLog, create) {
             log.ensure_created()?;
         }
         self.insert(&log);

@@ -26,8 +26,8 @@ pub(crate) struct PendingTopicIdSync {
     write_count: AtomicU64,
     /// The directories where an earlier log of the same name may have been deleted.
     deleted_in: Arc<[Arc<LogDir>]>,
-    /// The transient error of a sync thread's attempt, such as a full disk. The next change to the log fails with it,
-    /// and the one after that causes a new attempt.
+    /// The error of a sync thread's attempt, such as a full disk. The next change to the log fails with it, and the
+    /// one after that causes a new attempt.
     failure: Mutex<Option<Box<LogError>>>,
 }
 
@@ -47,7 +47,7 @@ impl PendingTopicIdSync {
     }
 
     pub(crate) fn set_failure(&self, error: Option<&LogError>) {
-        *self.failure.lock() = error.filter(|error| error.is_transient()).cloned().map(Box::new);
+        *self.failure.lock() = error.cloned().map(Box::new);
     }
 
     fn deletion_step(&self, class: Option<SyncClass>) -> SyncStep {

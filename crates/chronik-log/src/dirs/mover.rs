@@ -19,6 +19,7 @@ use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 
 use super::LogDirs;
 use super::placement::{DirId, Entry};
+use crate::creation::DirOwner;
 use crate::dir::LogDir;
 use crate::journal::JournalEntryKind;
 use crate::throttle::Throttle;
@@ -228,7 +229,8 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
             if manager.shared.placement.has_failed() {
                 // Either copy may count after a restart, so neither may change.
                 source.take_offline(&error);
-            } else if target.disk.exists(&target.partition_path(partition)).unwrap_or(true) {
+            } else if target.owner(partition, log.topic_id()).ok().is_none_or(|it| it == DirOwner::Partition)
+            {
                 remove_copy(&target, partition, now, 0);
             } else {
                 // The entries for the copy must not apply to a later log. A failure takes the directory offline.
@@ -279,10 +281,12 @@ fn publish(copy: &LogCopy) -> Result<(), LogError> {
         target.write_journal_entry(&log.partition, log.topic_id(), JournalEntryKind::Clean, end)?;
     }
     let path = target.partition_path(&log.partition);
-    target
-        .disk
-        .rename(&copy.path, &path)
-        .map_err(|source| target.write_failed("rename", &copy.path, source))?;
+    target.take_name(&log.partition, log.topic_id(), || {
+        target
+            .disk
+            .rename(&copy.path, &path)
+            .map_err(|source| target.write_failed("rename", &copy.path, source))
+    })?;
     target.disk.sync_dir(&target.path).map_err(|source| target.sync_failed(&target.path, source))
 }
 

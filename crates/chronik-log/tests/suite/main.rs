@@ -4,6 +4,7 @@
 
 mod background_syncs;
 mod checkpoint_deltas;
+mod colliding_names;
 mod common;
 mod compaction;
 mod compaction_crash;
