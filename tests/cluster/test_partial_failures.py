@@ -140,6 +140,26 @@ def test_producer_leaves_a_leader_that_has_lost_the_quorum(binary: Path) -> None
             producer.await_writes("at the new leader")
 
 
+@pytest.mark.failure_detection
+def test_last_running_node_names_no_other_leader_for_its_epoch(binary: Path) -> None:
+    with Cluster(binary, settings=SHORT_LEASE) as cluster:
+        cluster.start()
+        survivor, *others = cluster.nodes
+        with survivor.connect() as connection:
+            create_assigned_topic(connection, TOPIC, [[1, 2, 3]])
+        cluster.catch_up()
+        for node in others:
+            node.kill()
+        named: list[int] = []
+
+        def has_stopped_leading() -> bool:
+            named.append(survivor.metadata([TOPIC]).topics[TOPIC][0].leader)
+            return len(named) - named.count(survivor.node_id) >= 100
+
+        eventually("the node stops naming itself", has_stopped_leading)
+        expect("the leaders", set(named) - {survivor.node_id}, {-1})
+
+
 def block_raft_ports(cluster: Cluster, network: Network) -> None:
     positions = {node: node.log_size() for node in cluster.nodes}
     for node, other in itertools.permutations(cluster.nodes, 2):

@@ -1,7 +1,7 @@
 """Clients leave a leader that is cut off from the quorum, and return to it if no other node is elected.
 
-Each client library has a producer and a group member on its own topic. One node is their bootstrap server, leader and
-coordinator, so they have no other connection. They keep their default metadata age of five minutes.
+In a `Site`, each client library has a producer and a group member on its own topic. One node is their bootstrap server,
+leader and coordinator, so they have no other connection. All clients keep their default metadata age of five minutes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import group_driver
 import pytest
 from host_cluster import HostCluster
 from network import Network
-from workload import all_in_sync, read_all
+from workload import PARTITIONS, all_in_sync, read_all, verified_producer
 
 import kafka_tools
 import wire
@@ -52,29 +52,43 @@ PYTHON_PRODUCERS = {
 import sys, time, kafka
 producer = kafka.KafkaProducer(bootstrap_servers=sys.argv[1], acks="all", enable_idempotence=True)
 for number in range(20_000):
-    producer.send(sys.argv[2], b"%d" % number)
+    producer.send(sys.argv[2], b"%d" % number, b"%d" % number)
     time.sleep(0.05)
 """,
     "confluent": """
 import sys, time, confluent_kafka
 producer = confluent_kafka.Producer({"bootstrap.servers": sys.argv[1], "enable.idempotence": True})
 for number in range(20_000):
-    producer.produce(sys.argv[2], b"%d" % number)
+    producer.produce(sys.argv[2], b"%d" % number, b"%d" % number)
     time.sleep(0.05)
 """,
 }
 
 
-def producer_command(library: str, bootstrap: str, directory: Path) -> list[str]:
-    """Return a command that writes 20 records per second. All but franz-go number them from 0."""
+def producer_command(library: str, bootstrap: str, topic: str, directory: Path) -> list[str]:
+    """Return a command that writes 20 records per second. All but franz-go number them from 0, and use all partitions."""
     if library == "franz":
-        return [str(go_suite()), "load", "latency", bootstrap, library, "-rate=20", "-seconds=1000", "-size=1"]
+        return [str(go_suite()), "load", "latency", bootstrap, topic, "-rate=20", "-seconds=1000", "-size=1"]
     if library == "java":
         # The tool would turn retries off.
         (settings := directory / "producer.properties").write_text(f"retries={2**31 - 1}\n")
-        options = f"--bootstrap-server {bootstrap} --topic {library} --throughput 20 --command-config {settings}"
+        options = f"--bootstrap-server {bootstrap} --topic {topic} --throughput 20 --command-config {settings}"
+        options += " --repeating-keys 100"
         return kafka_tools.command(kafka_libs(), kafka_tools.VERIFIABLE_PRODUCER, *options.split())
-    return [sys.executable, "-c", PYTHON_PRODUCERS[library], bootstrap, library]
+    return [sys.executable, "-c", PYTHON_PRODUCERS[library], bootstrap, topic]
+
+
+@contextlib.contextmanager
+def running_producer(library: str, bootstrap: str, topic: str, directory: Path) -> Iterator[None]:
+    command = producer_command(library, bootstrap, topic, directory)
+    with (
+        (directory / f"{topic}-producer.log").open("wb") as output,
+        subprocess.Popen(command, stdout=output, stderr=output) as process,
+    ):
+        try:
+            yield
+        finally:
+            process.kill()
 
 
 @dataclass
@@ -157,9 +171,7 @@ def site(binary: Path, logs: Path, request: pytest.FixtureRequest) -> Iterator[S
             client = group_driver.find_client(library, assignor)
             site.applications.append(Application(site.leader.bootstrap, library, client, assignor, directory))
             clients.callback(group_driver.Process(site.applications[-1], library, "").kill)
-            output = stack.enter_context((directory / f"{library}-producer.log").open("wb"))
-            command = producer_command(library, site.leader.bootstrap, directory)
-            clients.callback(clients.enter_context(subprocess.Popen(command, stdout=output, stderr=output)).kill)
+            clients.enter_context(running_producer(library, site.leader.bootstrap, library, directory))
         # A busy machine takes a minute to start the JVMs.
         site.await_clients(site.leader, "at first", 2 * MOVE_S)
         all_in_sync(cluster, TOPICS)
@@ -194,3 +206,77 @@ def test_clients_return_if_the_quorum_returns_without_an_election(site: Site) ->
     site.cluster.catch_up()
     site.await_clients(site.leader, "by the same leader")
     expect("the nodes that have logged an election", [it for it in site.cluster.nodes if "Leader of " in it.log()], [])
+
+
+def await_records(cluster: Cluster, topics: list[str], label: str, timeout_s: float = MOVE_S) -> None:
+    """Wait until the first partition of each topic gets new records at the leader that the last node names."""
+    first_ends, waiting = dict[str, int](), set(topics)
+
+    def have_grown() -> bool:
+        for topic in sorted(waiting):
+            with await_leader(cluster, cluster.nodes[-1], topic, 0).connect() as connection:
+                code, end, _ = wire.fetch(connection, topic)
+            # A few records from before a failure may be committed without their producer.
+            if code == 0 and first_ends.setdefault(topic, end) + 20 <= end:
+                waiting.remove(topic)
+        assert not waiting, f"no new records in {sorted(waiting)}"
+        return True
+
+    eventually(f"all producers write {label}", have_grown, timeout_s)
+
+
+@pytest.mark.parametrize("second", [[1, 2], [2, 4]], ids=["still-served", "at-another-isolated-node"])
+def test_producers_leave_isolated_nodes_that_lead_their_second_partition(
+    binary: Path, tmp_path: Path, second: list[int]
+) -> None:
+    """The second partition keeps a producer connected to a node that does not know the first one's new leader."""
+    libraries, ids = ["kafka-python", "confluent", "java"], [1, 2, 3, 4, 5]
+    programs = {f"{library}-{number}": library for library in libraries for number in range(3)}
+    with contextlib.ExitStack() as stack:
+        network = stack.enter_context(Network(ids, 0))
+        cluster = stack.enter_context(HostCluster(binary, network, SETTINGS | {"CHRONIK_MIN_INSYNC_REPLICAS": "1"}, ids))
+        cluster.start()
+        first = cluster.nodes[0]
+        with first.connect() as connection:
+            for topic in programs:
+                create_assigned_topic(connection, topic, [[1, 3], second])
+        cluster.catch_up()
+        for topic, library in programs.items():
+            stack.enter_context(running_producer(library, first.bootstrap, topic, tmp_path))
+        await_records(cluster, list(programs), "at first", 2 * MOVE_S)
+        eventually("all replicas are in sync", lambda: all(len(first.describe(it)[0].isr) == 2 for it in programs))
+        for inside, outside in itertools.product(ids[:2], ids[2:]):
+            network.partition(inside, outside)
+        began = time.monotonic()
+        eventually("node 3 leads", lambda: all(cluster.nodes[-1].describe(it)[0].leader == 3 for it in programs))
+        await_records(cluster, list(programs), "to the new leader")
+        print(f"# all producers write to the new leader within {time.monotonic() - began:.1f} s")
+
+
+def test_all_producers_resume_after_the_network_between_all_nodes_fails(binary: Path, tmp_path: Path) -> None:
+    """librdkafka can stay with a wrong broker if it sees two leaders in one epoch. That is a race at a failure's end."""
+    programs = {f"{library}-{number}": library for library in ("java", "franz") for number in range(3)}
+    verified = [f"confluent-{number}" for number in range(12)]
+    with contextlib.ExitStack() as stack:
+        network = stack.enter_context(Network([1, 2, 3], 0))
+        cluster = stack.enter_context(HostCluster(binary, network, SETTINGS))
+        cluster.start()
+        replicas = itertools.cycle([[1, 2, 3], [2, 3, 1], [3, 1, 2]])
+        with cluster.nodes[0].connect() as connection:
+            for topic, count in (dict.fromkeys(programs, 1) | dict.fromkeys(verified, PARTITIONS)).items():
+                create_assigned_topic(connection, topic, list(itertools.islice(replicas, count)))
+        cluster.catch_up()
+        for topic, library in programs.items():
+            stack.enter_context(running_producer(library, cluster.nodes[0].bootstrap, topic, tmp_path))
+        await_records(cluster, list(programs), "at first", 2 * MOVE_S)
+        producers = [stack.enter_context(verified_producer(cluster.bootstrap, topic)) for topic in verified]
+        for failure_s in (40, 6, 6, 6):
+            for node in cluster.nodes:
+                network.isolate(node.node_id)
+            time.sleep(failure_s)
+            network.heal()
+            began, label = time.monotonic(), f"after a failure of {failure_s} s"
+            for producer in producers:
+                producer.await_writes(f"of {producer.topic} {label}")
+            await_records(cluster, list(programs), label)
+            print(f"# all producers write {label} within {time.monotonic() - began:.1f} s")

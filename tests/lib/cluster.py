@@ -458,7 +458,7 @@ def write_everywhere(cluster: Cluster, topic: str, through: Node | None = None) 
 
 
 def await_leader(cluster: Cluster, source: Node, topic: str, index: int) -> Node:
-    """Wait until a node reports a partition's leader, and return it. Without a lease, it may name another replica."""
+    """Wait until a node reports a partition's leader, and return it."""
     by_id = {node.node_id: node for node in cluster.nodes}
     return retried(
         lambda: by_id[source.metadata([topic]).topics[topic][index].leader],

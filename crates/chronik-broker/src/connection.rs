@@ -14,12 +14,15 @@ use parking_lot::{Mutex, RwLock};
 mod authorized_topics;
 mod client_info;
 mod client_quotas;
+mod lookups;
 mod sasl;
 mod task;
 
 pub(crate) use authorized_topics::AuthorizedTopics;
 pub use client_info::ClientInfo;
 pub(crate) use client_quotas::{ClientQuotas, SpentQuota};
+use lookups::Lookups;
+pub(crate) use lookups::Referral;
 pub use sasl::{KerberosExchange, KerberosStep};
 pub(crate) use sasl::{SaslState, Session, Step};
 pub use task::{ConnectionTask, DeferredJob};
@@ -97,6 +100,8 @@ pub struct Connection {
     /// When the connection is unmuted, in milliseconds on the monotonic clock.
     muted_until: AtomicU64,
     client_info: OnceLock<ClientInfo>,
+    /// The latest lookups while the broker had no quorum lease.
+    stale_lookups: Mutex<Option<Lookups>>,
     is_frame_released: AtomicBool,
     task: OnceLock<Arc<dyn ConnectionTask>>,
     closed: AtomicBool,
@@ -132,6 +137,7 @@ impl Connection {
             quotas: ArcSwapOption::empty(),
             muted_until: AtomicU64::new(0),
             client_info: OnceLock::new(),
+            stale_lookups: Mutex::default(),
             is_frame_released: AtomicBool::new(false),
             task: OnceLock::new(),
             closed: AtomicBool::new(false),

@@ -40,9 +40,6 @@ const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// A leader stops waiting for a follower that has sent no fetch for this many probe intervals, if its ISR can spare it.
 const SILENT_PROBE_INTERVALS: u64 = 10;
 
-/// How long a leader without a quorum lease names the same replica as its successor, in milliseconds.
-const REDIRECT_TURN_MS: u64 = 1_000;
-
 /// The logs that the metadata has removed from this broker, and that may still exist.
 #[derive(Default)]
 struct Removals {
@@ -473,23 +470,14 @@ impl Partitions {
         self.get(self.cluster.metadata.image().topic(topic)?.id, PartitionIndex(index))
     }
 
-    /// Returns the leader to name to a producer or consumer. A leader without a quorum lease names itself while it serves.
-    /// Otherwise it names the replicas that have stopped fetching, in turn, because a client that gets no leader stays.
+    /// Returns the leader to name to a client: that of the leader epoch, or none (REPL-4). A leader without a quorum lease
+    /// names itself only while it serves.
     pub(crate) fn leader_for_clients(&self, key: PartitionKey, state: &PartitionImage) -> Option<NodeId> {
-        let known = self.cluster.known_leader(state);
-        if known.is_some() || state.leader.is_none() {
-            return known;
-        }
-        let (now, partition) = (self.cluster.clock.now().monotonic, self.get(key.topic_id, key.index));
-        if partition.as_ref().is_some_and(|it| it.serves_without_lease(now)) {
-            return state.leader;
-        }
-        let others = || state.replicas.iter().copied().filter(|node| Some(*node) != state.leader).collect();
-        let mut stopped = partition.and_then(|it| it.stopped_replicas(now)).unwrap_or_else(others);
-        let image = self.cluster.metadata.image();
-        stopped.retain(|node| image.broker(*node).is_some_and(|it| !it.fenced));
-        let turn = usize::try_from(now.0 / REDIRECT_TURN_MS).unwrap_or(0);
-        stopped.get(turn.checked_rem(stopped.len())?).copied()
+        let is_served = |_: &NodeId| {
+            let now = self.cluster.clock.now().monotonic;
+            self.get(key.topic_id, key.index).is_some_and(|it| it.serves_without_lease(now))
+        };
+        self.cluster.known_leader(state).or_else(|| state.leader.filter(is_served))
     }
 
     /// Returns the broker states and settings that the partition's leader needs.

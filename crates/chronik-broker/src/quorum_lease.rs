@@ -11,12 +11,13 @@
 //! | fetch at the end of the log | waits | `NOT_LEADER_OR_FOLLOWER`, because only the current leader knows |
 //! | offset lookup, `OffsetFetch`, fetch out of range | after the replicas have confirmed the epoch | the same error |
 //! | membership, commits and descriptions of consumer groups | served | `NOT_COORDINATOR`; the shard is reloaded later |
-//! | `Metadata`, `FindCoordinator` | names this broker | names a replica that has stopped fetching |
+//! | `Metadata`, `FindCoordinator` | names this broker | names no leader |
 //! | leaders and ISRs for admin tools | only the brokers that this one can still reach | the same, and no leader |
 //! | transactions, share groups, deletions, follower reads | refused | refused |
 //! | replica fetch | unchanged, because leader epochs protect it | the same |
 //!
-//! A partition without other replicas cannot have a new leader, and is served as usual.
+//! A partition without other replicas cannot have a new leader, and is served as usual. A client that keeps
+//! looking for a leader is sent to another broker (`api/referrals.rs`).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

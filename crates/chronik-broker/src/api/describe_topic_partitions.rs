@@ -145,9 +145,8 @@ impl Page<'_> {
             registered.is_some_and(|found| is_reachable(found, self.connection)) && is_in_sight(&node)
         };
         let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_in_sight).collect();
-        // Admin tools get no redirect from a broker that may have been deposed (ADR 98).
         let leader = self.broker.partitions.leader_for_clients(PartitionKey { topic_id, index }, partition);
-        let leader = leader.filter(|leader| Some(*leader) == partition.leader && is_live(*leader));
+        let leader = leader.filter(|leader| is_live(*leader));
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
         DescribeTopicPartitionsResponsePartition {
             error_code: ErrorCode::None.code(),

@@ -20,6 +20,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 
 use super::lost_brokers::after_fencing;
+use super::referrals::reply_to_lookup;
 
 /// The key type for group ids.
 const GROUP: i8 = 0;
@@ -106,7 +107,7 @@ fn respond(broker: &Broker, context: RequestContext, request: FindCoordinatorReq
             ..Default::default()
         }
     };
-    context.reply(&response);
+    reply_to_lookup(broker, context, response);
 }
 
 fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: String) -> Coordinator {
@@ -152,11 +153,12 @@ fn coordinator(
     let partition_count = i32::try_from(topic.partition_count()).ok()?;
     let index = PartitionIndex(partition_for(key, partition_count)?);
     let state = topic.partition(index)?;
-    let leader = broker.partitions.leader_for_clients(PartitionKey { topic_id: topic.id, index }, state)?;
-    // The other coordinators need the quorum lease.
-    if &*topic.name != OFFSETS_TOPIC && Some(leader) == state.leader {
-        broker.cluster.known_leader(state)?;
-    }
+    // Only group coordinators serve without the quorum lease.
+    let leader = if &*topic.name == OFFSETS_TOPIC {
+        broker.partitions.leader_for_clients(PartitionKey { topic_id: topic.id, index }, state)?
+    } else {
+        broker.cluster.known_leader(state)?
+    };
     let leader = image.broker(leader).filter(|leader| !leader.fenced)?;
     let (host, port) = broker.cluster.endpoint_for(leader, &context.connection)?;
     Some((leader.id.get(), host, port))

@@ -27,6 +27,7 @@ use crate::controller::CreationTrigger;
 
 use super::authorized_operations::{OPERATIONS_UNKNOWN, TOPIC_OPERATIONS, cluster_operations};
 use super::lost_brokers::after_fencing;
+use super::referrals::reply_to_lookup;
 
 /// The first version that accepts topic ids.
 const TOPIC_IDS_FROM: i16 = 12;
@@ -183,14 +184,17 @@ fn respond(broker: &Broker, context: RequestContext, request: &MetadataRequest, 
         },
         ..Default::default()
     };
-    context.reply(&response);
+    // Admin clients and health checks request only the brokers.
+    if response.topics.is_empty() {
+        context.reply(&response);
+    } else {
+        reply_to_lookup(broker, context, response);
+    }
 }
 
 /// The software name of Kafka's Java client. Its share consumer (4.4) stays with a dead leader for as long as that broker
 /// is listed, and it does not need the delay that librdkafka needs.
 const JAVA_CLIENT: &str = "apache-kafka-java";
-/// The software name of `chronik-client`.
-const OWN_TOOLS: &str = "chronik";
 
 fn brokers(broker: &Broker, context: &RequestContext, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
     let now = broker.cluster.clock.now().monotonic;
@@ -285,15 +289,12 @@ fn describe(
 ) -> MetadataResponseTopic {
     let live = |node: NodeId| image.broker(node).filter(|found| !found.fenced);
     let is_usable = |node: NodeId| live(node).is_some_and(|found| is_reachable(found, &context.connection));
-    let is_own_tool = || context.connection.client_info().is_some_and(|info| info.software == OWN_TOOLS);
     let partitions = topic
         .partitions()
         .map(|(index, partition)| {
             let leader =
                 broker.partitions.leader_for_clients(PartitionKey { topic_id: topic.id, index }, partition);
-            // Chronik's tools must report that the leader is unknown.
-            let is_redirect = leader != partition.leader;
-            let leader = leader.filter(|leader| live(*leader).is_some() && !(is_redirect && is_own_tool()));
+            let leader = leader.filter(|leader| live(*leader).is_some());
             let reachable_leader = leader.filter(|leader| is_usable(*leader));
             let error = match (leader, reachable_leader) {
                 (_, Some(_)) => ErrorCode::None,

@@ -72,6 +72,7 @@ mod outcomes;
 mod planned_change;
 mod produce;
 mod raft_voters;
+mod referrals;
 mod released;
 mod remote_operations;
 mod repeats;

@@ -1,4 +1,4 @@
-//! Decides whether a leader without a quorum lease keeps serving, and where it sends its clients otherwise (ADR 98).
+//! Decides whether a leader without a quorum lease keeps serving (ADR 98).
 //!
 //! It serves while every assigned replica is in its ISR and still fetches. Each possible successor then has every record
 //! that it commits, even the winner of an unclean election. No clock has to be right for that: the fetches only decide

@@ -15,8 +15,8 @@ use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, Lis
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, FetchRequest, FetchResponse,
-    JoinGroupResponse, ListGroupsRequest, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse,
-    MetadataRequest, MetadataResponse, OffsetCommitResponse, ProduceResponse,
+    FindCoordinatorRequest, JoinGroupResponse, ListGroupsRequest, ListGroupsResponse, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetCommitResponse, ProduceResponse,
 };
 use chronik_protocol::records::BatchOptions;
 use chronik_replication::FollowerFetch;
@@ -27,10 +27,10 @@ use super::leadership::{
     TOPIC, apply, batch, elect_leader, idempotent_options, produce, produce_batch, replica_fetch,
     three_brokers_with,
 };
-use super::{Fixture, NODE, Pending, code, take_response};
+use super::{Fixture, NODE, Pending, code, connection, take_response};
 use crate::clock::Clock as _;
 use crate::partition::Confirmation;
-use crate::{ControllerChannel, ForwardCallback};
+use crate::{ControllerChannel, ForwardCallback, Reply};
 
 /// The time at which the initial lease ends.
 const LEASE_MS: u64 = 500;
@@ -221,6 +221,77 @@ fn a_broker_without_a_lease_does_not_report_itself_as_leader() {
     assert_eq!(described_leader(&fixture, "shared"), 1);
 }
 
+/// librdkafka can stay with the wrong broker forever if it sees two leaders in one epoch.
+#[test]
+fn a_leader_whose_followers_have_stopped_names_no_other_leader_in_any_version() {
+    let mut fixture = leading();
+    for version in 1..=13 {
+        fixture.advance(1_000);
+        fixture.connection = connection(2);
+        let response: MetadataResponse = fixture.call(version, &all_topics());
+        assert_eq!(response.topics[0].partitions[0].leader_id, -1, "version {version}");
+        assert_eq!(
+            (described_leader(&fixture, "shared"), produced(&produce(&fixture, 10), 10)),
+            (-1, NOT_LEADER)
+        );
+    }
+}
+
+fn all_topics() -> MetadataRequest {
+    MetadataRequest { topics: None, ..Default::default() }
+}
+
+/// Sends a `Metadata` request after a pause, and returns the throttle time. The connection must stay open.
+fn throttle_after(fixture: &Fixture, pause_ms: u64) -> i32 {
+    fixture.advance(pause_ms);
+    fixture.call::<_, MetadataResponse>(12, &all_topics()).throttle_time_ms
+}
+
+#[test]
+fn repeated_lookups_without_a_lease_are_throttled_less_and_less_often() {
+    let fixture = leading();
+    let (mut gaps_ms, mut gap_ms) = (Vec::new(), 0);
+    for _ in 0..400 {
+        gap_ms += 100;
+        let throttle_ms = throttle_after(&fixture, 100);
+        if 0 < throttle_ms {
+            gaps_ms.push(std::mem::take(&mut gap_ms));
+            fixture.advance(throttle_ms.try_into().unwrap());
+        }
+    }
+    assert_eq!(gaps_ms[..6], [2_000, 1_000, 2_000, 4_000, 8_000, 8_000]);
+    renew_lease(&fixture);
+    assert!((0..200).all(|_| throttle_after(&fixture, 100) == 0));
+}
+
+#[test]
+fn a_client_that_ignores_its_throttle_time_gets_the_response_and_is_disconnected() {
+    let find = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };
+    for is_metadata in [true, false] {
+        let fixture = leading();
+        find_coordinator(&fixture);
+        let is_closed_after = |pause_ms| {
+            fixture.advance(pause_ms);
+            let pending = if is_metadata { fixture.send(1, &all_topics()) } else { fixture.send(0, &find) };
+            matches!(pending.lock().take().unwrap(), Reply::Last(..))
+        };
+        assert_eq!([2_000, 1_000, 1_000].map(is_closed_after), [false, false, true]);
+    }
+}
+
+#[test]
+fn periodic_refreshes_health_checks_and_chroniks_tools_are_not_sent_elsewhere() {
+    let fixture = leading();
+    assert!((0..5).all(|_| throttle_after(&fixture, 30_000) == 0));
+    for _ in 0..5 {
+        fixture.advance(1_000);
+        let brokers = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        assert_eq!(fixture.call::<_, MetadataResponse>(12, &brokers).throttle_time_ms, 0);
+    }
+    fixture.connection.set_client_info("status", "chronik", "1");
+    assert!((0..5).all(|_| throttle_after(&fixture, 1_000) == 0));
+}
+
 #[test]
 fn a_partition_with_one_replica_is_served_without_a_lease() {
     let fixture = leading();
@@ -250,7 +321,7 @@ fn groups_unload_at_lease_expiry_and_reload_if_the_broker_is_still_leader() {
     fixture.advance(1);
     let rejected: JoinGroupResponse = take_response(&joining, 9);
     assert_eq!(code(rejected.error_code), ErrorCode::NotCoordinator);
-    assert!([2, 3].contains(&find_coordinator(&fixture).node_id), "a follower may know the next coordinator");
+    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::CoordinatorNotAvailable);
     let listed: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
     assert_eq!(
         code(listed.error_code),

@@ -1,4 +1,4 @@
-//! What a leader without a quorum lease serves, and where it sends its clients otherwise (ADR 98).
+//! What a leader without a quorum lease serves, and which leader it names (ADR 98).
 
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -78,15 +78,14 @@ impl World {
     }
 
     /// The leaders and leader epochs that a node names to a client in the next three seconds.
-    fn named_leaders(&mut self, node: usize, index: PartitionIndex) -> Vec<(usize, i32)> {
+    fn named_leaders(&mut self, node: usize, index: PartitionIndex) -> Vec<(Option<usize>, i32)> {
         let mut named = Vec::new();
         for _ in 0..30 {
             let slot = self.ask(node, &MetadataRequest { topics: None, ..Default::default() });
             let response: MetadataResponse = read(&slot, VERSION).unwrap();
             let topic = response.topics.iter().find(|it| it.name.as_deref() == Some(TOPIC)).unwrap();
             let state = topic.partitions.iter().find(|it| it.partition_index == index.get()).unwrap();
-            named
-                .push((usize::try_from(state.leader_id - 1).expect("a leader is named"), state.leader_epoch));
+            named.push((usize::try_from(state.leader_id - 1).ok(), state.leader_epoch));
         }
         named.sort_unstable();
         named.dedup();
@@ -105,13 +104,13 @@ fn cluster_without_a_quorum_serves_producers_and_groups_without_a_gap() {
         assert!(world.commits(node, count), "commit {count}");
         assert_eq!(committed_offset(&world.ask(node, &offset_fetch())), Some(count));
     }
-    assert_eq!((world.named_leaders(node, index), world.coordinator()), (vec![(node, 0)], Some(node)));
+    assert_eq!((world.named_leaders(node, index), world.coordinator()), (vec![(Some(node), 0)], Some(node)));
     world.pass(FAILURE_MS);
     assert!(world.leader().is_some() && world.writes(node, index, -1));
 }
 
 #[test]
-fn leader_without_a_quorum_stops_with_any_replica_and_names_it() {
+fn leader_without_a_quorum_stops_with_any_replica_and_resumes_in_its_epoch() {
     let mut world = settled(quiet());
     let index = world.partition_led_by(0);
     world.begin_failure(Failure::NoQuorum, 0, FAILURE_MS);
@@ -119,11 +118,15 @@ fn leader_without_a_quorum_stops_with_any_replica_and_names_it() {
     world.cut(Endpoint::Node(0), Endpoint::Node(2), world.now_ms + 10_000);
     assert!(!world.writes(0, index, 1), "node 3 may have been elected, and lacks the record");
     world.pass(EXPIRED_MS);
-    assert_eq!(world.named_leaders(0, index), [(2, 0)]);
+    assert_eq!(world.named_leaders(0, index), [(None, 0)]);
     assert_eq!(end_offset(&world.ask(0, &list_offsets(index))), None);
     world.pass(8_000);
     assert!(world.writes(0, index, 1));
-    assert_eq!(world.named_leaders(0, index), [(0, 0)], "an invented epoch would keep Java's clients away");
+    assert_eq!(
+        world.named_leaders(0, index),
+        [(Some(0), 0)],
+        "an invented epoch would keep Java's clients away"
+    );
 }
 
 #[test]
@@ -141,13 +144,13 @@ fn leader_without_a_quorum_refuses_if_a_replica_fetches_outside_the_isr() {
 }
 
 #[test]
-fn isolated_leader_names_its_followers_in_turn() {
+fn isolated_leader_names_no_leader_for_its_epoch() {
     for failure in [Failure::DeadRack, Failure::DeadRaftPorts(0)] {
         let mut world = settled(quiet());
         let index = world.partition_led_by(0);
         world.begin_failure(failure, 0, FAILURE_MS);
         world.pass(EXPIRED_MS + 1_500);
-        assert_eq!(world.named_leaders(0, index), [(1, 0), (2, 0)], "{failure:?}");
+        assert_eq!(world.named_leaders(0, index), [(None, 0)], "{failure:?}");
         assert!(!world.writes(0, index, 1));
     }
 }
