@@ -2,8 +2,11 @@
 //!
 //! Nodes can return stale metadata. Like Kafka's clients (KIP-320), the cache ignores a leader with an older epoch than
 //! it has already seen. Consumers send the cached epoch in their requests.
+//!
+//! As in real clients, the choice of the node for a request depends on the [`Library`]. Only one of them would leave an
+//! isolated node without being sent elsewhere (ADR 98).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
@@ -44,6 +47,17 @@ impl Default for KnownLeader {
     }
 }
 
+/// How a client chooses the node from which it requests metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Library {
+    /// It uses all nodes.
+    FranzGo,
+    /// It prefers a node to which it is connected, and avoids one that has throttled it.
+    Java,
+}
+
+const LIBRARIES: [Library; 2] = [Library::FranzGo, Library::Java];
+
 /// The metadata cache.
 #[derive(Default)]
 pub(super) struct Routing {
@@ -51,7 +65,13 @@ pub(super) struct Routing {
     pub(super) topics: BTreeMap<String, KnownTopic>,
     /// The latest accepted leaders. They are kept even if a response omits their topic.
     accepted: BTreeMap<(TopicId, i32), KnownLeader>,
-    is_refreshing: bool,
+    /// Drawn for the first request.
+    library: Option<Library>,
+    /// The nodes that have responded or lead a partition, and have not failed since.
+    connected: BTreeSet<usize>,
+    throttled_until_ms: BTreeMap<usize, u64>,
+    /// The node of the request in flight.
+    refreshing: Option<usize>,
     /// Whether the cache needs a refresh.
     is_stale: bool,
     not_before_ms: u64,
@@ -72,12 +92,11 @@ impl Routing {
         self.is_stale = true;
     }
 
-    /// Requests metadata from a random node, if the cache is stale and no request is in flight.
+    /// Requests metadata if the cache is stale and no request is in flight.
     pub(super) fn refresh(&mut self, context: &mut Context<'_>, token: u64) {
-        if self.is_refreshing || !self.is_stale || context.now_ms < self.not_before_ms {
+        if self.refreshing.is_some() || !self.is_stale || context.now_ms < self.not_before_ms {
             return;
         }
-        self.is_refreshing = true;
         self.is_stale = false;
         self.not_before_ms = context.now_ms + 30;
         let topic =
@@ -87,17 +106,33 @@ impl Routing {
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        let node = context.any_node();
+        let node = self.choose_node(context);
+        self.refreshing = Some(node);
         context.call(node, VERSION, &request, token);
+    }
+
+    fn choose_node(&mut self, context: &mut Context<'_>) -> usize {
+        let library = *self.library.get_or_insert_with(|| LIBRARIES[context.rng.index(LIBRARIES.len())]);
+        let is_throttled =
+            |node: &usize| self.throttled_until_ms.get(node).is_some_and(|it| context.now_ms < *it);
+        let preferred: Vec<usize> = match library {
+            Library::FranzGo => Vec::new(),
+            Library::Java => self.connected.iter().copied().filter(|it| !is_throttled(it)).collect(),
+        };
+        if preferred.is_empty() { context.any_node() } else { preferred[context.rng.index(preferred.len())] }
     }
 
     /// Updates the cache from a response.
     pub(super) fn on_response(&mut self, context: &mut Context<'_>, received: Option<&Response>) {
-        self.is_refreshing = false;
-        match context.read::<MetadataResponse>(received, VERSION) {
-            Some(response) => self.learn(response),
-            None => self.is_stale = true,
-        }
+        let Some(node) = self.refreshing.take() else { return };
+        let Some(response) = context.read::<MetadataResponse>(received, VERSION) else {
+            self.connected.remove(&node);
+            return self.invalidate();
+        };
+        self.throttled_until_ms
+            .insert(node, context.now_ms + u64::from(response.throttle_time_ms.unsigned_abs()));
+        self.connected.insert(node);
+        self.learn(response);
     }
 
     fn learn(&mut self, response: MetadataResponse) {
@@ -127,6 +162,7 @@ impl Routing {
                 if let Some(slot) = leaders.get_mut(index) {
                     *slot = *accepted;
                 }
+                self.connected.extend(accepted.node);
                 self.is_stale |= accepted.node.is_none();
             }
             self.topics.insert(name, KnownTopic { id: topic.topic_id, leaders });
