@@ -7,6 +7,7 @@ leader and coordinator, so they have no other connection. All clients keep their
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import subprocess
 import sys
@@ -66,7 +67,7 @@ for number in range(20_000):
 
 
 def producer_command(library: str, bootstrap: str, topic: str, directory: Path) -> list[str]:
-    """Return a command that writes 20 records per second. All but franz-go number them from 0, and use all partitions."""
+    """Return a command that writes 20 records per second. All but franz-go key and number them from 0."""
     if library == "franz":
         return [str(go_suite()), "load", "latency", bootstrap, topic, "-rate=20", "-seconds=1000", "-size=1"]
     if library == "java":
@@ -210,7 +211,7 @@ def test_clients_return_if_the_quorum_returns_without_an_election(site: Site) ->
 
 def await_records(cluster: Cluster, topics: list[str], label: str, timeout_s: float = MOVE_S) -> None:
     """Wait until the first partition of each topic gets new records at the leader that the last node names."""
-    first_ends, waiting = dict[str, int](), set(topics)
+    began, first_ends, waiting = time.monotonic(), dict[str, int](), set(topics)
 
     def have_grown() -> bool:
         for topic in sorted(waiting):
@@ -219,6 +220,7 @@ def await_records(cluster: Cluster, topics: list[str], label: str, timeout_s: fl
             # A few records from before a failure may be committed without their producer.
             if code == 0 and first_ends.setdefault(topic, end) + 20 <= end:
                 waiting.remove(topic)
+                print(f"# {topic} writes {label} after {time.monotonic() - began:.1f} s")
         assert not waiting, f"no new records in {sorted(waiting)}"
         return True
 
@@ -234,7 +236,9 @@ def test_producers_leave_isolated_nodes_that_lead_their_second_partition(
     programs = {f"{library}-{number}": library for library in libraries for number in range(3)}
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(Network(ids, 0))
-        cluster = stack.enter_context(HostCluster(binary, network, SETTINGS | {"CHRONIK_MIN_INSYNC_REPLICAS": "1"}, ids))
+        cluster = stack.enter_context(
+            HostCluster(binary, network, SETTINGS | {"CHRONIK_MIN_INSYNC_REPLICAS": "1"}, ids)
+        )
         cluster.start()
         first = cluster.nodes[0]
         with first.connect() as connection:
@@ -247,14 +251,12 @@ def test_producers_leave_isolated_nodes_that_lead_their_second_partition(
         eventually("all replicas are in sync", lambda: all(len(first.describe(it)[0].isr) == 2 for it in programs))
         for inside, outside in itertools.product(ids[:2], ids[2:]):
             network.partition(inside, outside)
-        began = time.monotonic()
         eventually("node 3 leads", lambda: all(cluster.nodes[-1].describe(it)[0].leader == 3 for it in programs))
         await_records(cluster, list(programs), "to the new leader")
-        print(f"# all producers write to the new leader within {time.monotonic() - began:.1f} s")
 
 
 def test_all_producers_resume_after_the_network_between_all_nodes_fails(binary: Path, tmp_path: Path) -> None:
-    """librdkafka can stay with a wrong broker if it sees two leaders in one epoch. That is a race at a failure's end."""
+    """librdkafka can stay with a wrong broker if it sees two leaders in one epoch. That is a race."""
     programs = {f"{library}-{number}": library for library in ("java", "franz") for number in range(3)}
     verified = [f"confluent-{number}" for number in range(12)]
     with contextlib.ExitStack() as stack:
@@ -276,7 +278,7 @@ def test_all_producers_resume_after_the_network_between_all_nodes_fails(binary: 
             time.sleep(failure_s)
             network.heal()
             began, label = time.monotonic(), f"after a failure of {failure_s} s"
-            for producer in producers:
-                producer.await_writes(f"of {producer.topic} {label}")
+            for producer, first in [(it, it.sent_count) for it in producers]:
+                eventually(f"{producer.topic} is written {label}", functools.partial(producer.has_delivered, first))
+            print(f"# the librdkafka producers write {label} within {time.monotonic() - began:.1f} s")
             await_records(cluster, list(programs), label)
-            print(f"# all producers write {label} within {time.monotonic() - began:.1f} s")

@@ -86,9 +86,13 @@ class Producer:
 
     def missing_from(self, found: dict[tuple[int, int], bytes]) -> dict[tuple[int, int], int]:
         """Return up to five acknowledged records that are not at their offsets."""
-        wrong = [
-            position for position, number in self.acknowledged.items() if found.get(position) != f"{number}".encode()
-        ]
+        values = set(found.values())
+
+        def is_stored(position: tuple[int, int], value: bytes) -> bool:
+            # librdkafka reports no offset for a batch that only the response to a later one has acknowledged.
+            return found.get(position) == value or (None in position and value in values)
+
+        wrong = [it for it, number in self.acknowledged.items() if not is_stored(it, f"{number}".encode())]
         return {position: self.acknowledged[position] for position in wrong[:5]}
 
 
