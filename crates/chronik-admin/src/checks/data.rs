@@ -95,12 +95,12 @@ pub(super) fn check_lost(scrapes: &[(i32, &str)]) -> Vec<Finding> {
         let (names, counts): (Vec<String>, Vec<u64>) = lost.unzip();
         let count = counts.into_iter().reduce(u64::saturating_add)?;
         let sentence = format!(
-            "node {node} has lost {count} offsets of {} with their segment files, and no other replica had them: \
-             consumers skip them",
+            "node {node} has lost {count} offsets of {}, and no other replica had them: consumers skip them",
             abbreviated_list(&names)
         );
-        let advice = "find the offsets in the node's log, and produce them again; a restart clears this warning";
-        Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
+        let advice =
+            "find the offsets in the node's log, and produce them again; a restart clears this error";
+        Some(Finding::error(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
     });
     findings.collect()
 }
