@@ -1,8 +1,10 @@
-"""Segment files that are deleted under running and stopped nodes."""
+"""Segment files that are deleted or corrupted under running and stopped nodes."""
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 from pathlib import Path
 
 import kafka
@@ -13,7 +15,7 @@ from verified_load import CONSUMER, leader_of
 
 import wire
 from checks import expect
-from cluster import Cluster, Node, await_same_segments, create_topics, eventually
+from cluster import Cluster, Node, await_leader, await_same_segments, create_topics, eventually
 
 pytestmark = [
     pytest.mark.suite("cluster-replication", processes=4),
@@ -27,20 +29,21 @@ SETTINGS = {"CHRONIK_LOG_SEGMENT_BYTES": "1048576"}
 RECORD_COUNT, RECORD_BYTES = 300, 10_400
 
 
-def start_with_records(cluster: Cluster, replica_count: int) -> Node:
+def start_with_records(cluster: Cluster, replica_count: int, record_count: int = RECORD_COUNT) -> Node:
     """Start the cluster and write the records. Return their leader."""
     cluster.start()
     with cluster.nodes[0].connect() as connection:
         expect("CreateTopics", create_topics(connection, {TOPIC: (1, replica_count)})[TOPIC][0], 0)
     leader = leader_of(cluster, TOPIC, 0)
-    produce(leader, RECORD_COUNT)
+    produce(leader, record_count)
     return leader
 
 
-def produce(leader: Node, count: int) -> None:
+def produce(leader: Node, count: int, acks: int = -1) -> None:
+    records = wire.batch(b"." * RECORD_BYTES).encode()
     with leader.connect() as connection:
         for _ in range(count):
-            expect("a write", wire.produce(connection, TOPIC, wire.batch(b"." * RECORD_BYTES).encode())[0], 0)
+            expect("a write", wire.produce(connection, TOPIC, records, acks=acks)[0], 0)
 
 
 def delete_oldest_segment(node: Node) -> int:
@@ -83,10 +86,11 @@ def test_only_replica_serves_the_later_records_and_doctor_reports_the_loss(binar
     with Cluster(binary, ids=[1], settings=SETTINGS) as cluster:
         first = delete_oldest_segment(start_with_records(cluster, 1))
         expect("the offsets", consume(cluster, RECORD_COUNT), list(range(first, RECORD_COUNT)))
-        report = Tool(binary, cluster.bootstrap).text("doctor", "data", "--strict", code=10)
+        chronik = Tool(binary, cluster.bootstrap)
+        report = chronik.text("doctor", "data", code=10)
         named = f"has lost {first} offsets of {TOPIC}-0"
         assert named in report, report
-        eventually("status names the loss", lambda: named in Tool(binary, cluster.bootstrap).text("status"))
+        eventually("status names the loss", lambda: named in chronik.text("status", code=10))
 
 
 def test_directory_deleted_under_a_busy_leader_is_restored(binary: Path) -> None:
@@ -116,6 +120,68 @@ def test_last_in_sync_replica_without_its_first_segment_waits_for_a_complete_one
         expect("the offsets", consume(cluster, RECORD_COUNT + 5), list(range(RECORD_COUNT + 5)))
         await_same_segments([leader, follower], TOPIC, 0)
         chronik.text("status", "--wait", "1m")
+
+
+def test_retry_of_a_batch_that_the_leader_lost_before_its_replication_is_stored_again(binary: Path) -> None:
+    settings = SETTINGS | {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_LOG_SCRUB_INTERVAL_MS": "500"}
+    with Cluster(binary, settings=settings) as cluster:
+        leader = start_with_records(cluster, 2, 100)
+        follower = next(it for it in cluster.nodes if it is not leader and it.segment_files(TOPIC, 0))
+        follower.pause()
+        eventually("the ISR shrinks", lambda: leader.metadata([TOPIC]).topics[TOPIC][0].isr == [leader.node_id])
+        value = b"retried".ljust(RECORD_BYTES, b"!")
+        batch = wire.batch(value, producer_id=7, producer_epoch=0, base_sequence=0).encode()
+        # The follower's last fetch may still return the first of these records.
+        produce(leader, 50, acks=1)
+        with leader.connect() as connection:
+            expect("the first attempt", wire.produce(connection, TOPIC, batch, acks=1), (0, 150))
+        produce(leader, 400, acks=1)
+        os.truncate(leader.segment_files(TOPIC, 0)[1], 0)
+        eventually("the leader notices", lambda: "has lost offsets 100 to 199" in leader.log())
+        os.kill(follower.pid(), signal.SIGCONT)
+        stored: list[bytes] = []
+
+        def is_acknowledged_and_read() -> bool:
+            with await_leader(cluster, leader, TOPIC, 0).connect() as connection:
+                code, offset = wire.produce(connection, TOPIC, batch)
+                if code == 0:
+                    code, _, records = wire.fetch(connection, TOPIC, 0, offset)
+                    stored[:] = [records]
+                return code == 0
+
+        eventually("the retry is acknowledged", is_acknowledged_and_read)
+        assert value in stored[0], "the acknowledged record is missing"
+        chronik = Tool(binary, cluster.bootstrap)
+        eventually("later records are set aside", lambda: "Set aside offsets 500 to 550" in leader.log())
+        assert TOPIC in chronik.text("status", code=10)
+
+
+def test_replica_whose_corrupt_batch_the_others_have_compacted_fetches_its_log_again(binary: Path) -> None:
+    settings = SETTINGS | {"CHRONIK_LOG_CLEANUP_POLICY": "compact", "CHRONIK_LOG_CLEANER_BACKOFF_MS": "100"}
+    with Cluster(binary, settings=settings) as cluster:
+        damaged = start_with_records(cluster, 3, 50)
+        damaged.stop()
+        with damaged.segment_files(TOPIC, 0)[0].open("r+b") as file:
+            file.seek(RECORD_BYTES * 21 // 2)
+            file.write(b"/")
+        others = [it for it in cluster.nodes if it is not damaged]
+        eventually("another node leads", lambda: await_leader(cluster, others[0], TOPIC, 0) is not damaged)
+        produce(await_leader(cluster, others[0], TOPIC, 0), 60)
+        eventually(
+            "the others compact the batch",
+            lambda: all(it.segment_files(TOPIC, 0)[0].stat().st_size < 2 * RECORD_BYTES for it in others),
+        )
+        damaged.spawn()
+        damaged.wait_until_ready()
+
+        def leads_with_intact_records() -> bool:
+            with damaged.connect() as connection:
+                code, _, records = wire.fetch(connection, TOPIC, 0, 0)
+            return code == 0 and b"..." in records and b"./." not in records
+
+        eventually("the node leads again, with intact records", leads_with_intact_records)
+        expect("the offsets", consume(cluster, 110), list(range(99, 110)))
+        Tool(binary, cluster.bootstrap).text("status", "--wait", "1m")
 
 
 @pytest.mark.needs("prometheus")

@@ -389,6 +389,10 @@ impl<'a> Appending<'a> {
         {
             return Err(*error);
         }
+        if matches!(prepared, Err(AppendError::OutOfOrderSequence { .. })) {
+            // It may be the retry of a batch that another replica has.
+            self.log.check_no_gap_before(None)?;
+        }
         if check_sequence
             && matches!(prepared, Ok(Prepared::Update(_)) | Err(AppendError::OutOfOrderSequence { .. }))
         {

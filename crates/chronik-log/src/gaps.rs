@@ -3,6 +3,8 @@
 //! Other replicas or the bucket may still have these records. So a leader's log, and one that loses a file while it is
 //! open, guards its gaps: a read there fails, and the log start offset stays before them. The broker ends that with a
 //! truncation, after which it fetches the records again, or by accepting the loss.
+//!
+//! A producer's retry of a batch in a gap is never acknowledged as a duplicate.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,9 +13,10 @@ use std::sync::atomic::Ordering;
 use chronik_types::Offset;
 
 use crate::changes::Visitor;
-use crate::log::View;
+use crate::log::{View, Writer};
+use crate::producer_state::ProducerState;
 use crate::reader::choose_segment;
-use crate::{Log, LogError, LogManager};
+use crate::{Log, LogError, LogManager, names};
 
 /// The value of `guarded_below` while readers skip all gaps.
 pub(crate) const UNGUARDED: i64 = i64::MIN;
@@ -56,7 +59,38 @@ impl Log {
         let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
         let is_current = self.hole_from(offsets.start).as_ref() == Some(offsets);
+        if is_current {
+            self.persist_lost(std::slice::from_ref(offsets))?;
+        }
         self.retain_holes(|hole| !is_current || !offsets.contains(&Offset(hole)))
+    }
+
+    /// Makes the retries of the batches in `gaps` fail.
+    pub(crate) fn mark_lost(&self, writer: &mut Writer, gaps: &[Range<Offset>]) {
+        if writer.producers.mark_lost(gaps) {
+            self.mark_changed();
+            self.dir.pacing.mark_urgent();
+        }
+    }
+
+    /// Does the same in the producer snapshots, which recovery and truncations trust once the holes are removed. The
+    /// caller holds `segments_lock`.
+    fn persist_lost(&self, gaps: &[Range<Offset>]) -> Result<(), LogError> {
+        let Some(first) = gaps.first() else { return Ok(()) };
+        let _sync_lock = self.sync_lock.lock();
+        let mut writer = self.writer.lock();
+        self.mark_lost(&mut writer, gaps);
+        for &offset in writer.snapshots.range(first.start.get()..) {
+            let path = self.file_path(offset, names::SNAPSHOT);
+            let stored = self.dir.disk.read_file(&path).ok();
+            if let Some(mut producers) = stored.as_deref().and_then(ProducerState::from_snapshot)
+                && producers.mark_lost(gaps)
+            {
+                let written = self.dir.disk.replace_file(&path, &producers.to_snapshot());
+                written.map_err(|source| self.dir.write_failed("write", &path, source))?;
+            }
+        }
+        Ok(())
     }
 
     /// The base offset of the segment in which a read from `offset` starts, or else the log end offset.
@@ -77,7 +111,9 @@ impl Log {
 
     /// The number of offsets that await their repair.
     pub fn missing_offset_count(&self) -> u64 {
-        if self.is_awaiting_repair() { offset_count(&self.gaps(), Offset::ZERO) } else { 0 }
+        let mut missing = if self.is_awaiting_repair() { self.gaps() } else { Vec::new() };
+        missing.extend(self.view.lock().corrupt_tails().map(|tail| tail.offsets.clone()));
+        offset_count(&missing, Offset::ZERO)
     }
 
     /// The number of offsets whose loss was accepted since the log was opened.
@@ -85,12 +121,19 @@ impl Log {
         self.lost_offset_count.load(Ordering::Relaxed)
     }
 
+    /// Reports the loss of the gaps from `offset` on, although they stay guarded. Returns whether more offsets count
+    /// as lost than before.
+    pub fn count_lost_from(&self, offset: Offset) -> bool {
+        let count = offset_count(&self.gaps(), offset);
+        self.lost_offset_count.fetch_max(count, Ordering::Relaxed) < count
+    }
+
     /// Guards the gaps of a new leader. A log that has lost its first segments gets its former log start offset back,
     /// because followers and the bucket would otherwise delete those records too. Records below `deleted_below` are
     /// known to be deleted.
     pub fn guard_gaps(&self, deleted_below: Offset) {
         let Some(hole) = self.hole() else { return };
-        let _writer = self.writer.lock();
+        let mut writer = self.writer.lock();
         self.await_repair();
         let view = self.view.lock();
         if view.segments.first().is_none_or(|first| self.log_start_offset().get() <= first.base_offset) {
@@ -98,6 +141,7 @@ impl Log {
         }
         drop(view);
         self.pass_holes();
+        self.mark_lost(&mut writer, &self.gaps());
         self.notify_change();
     }
 
@@ -124,6 +168,7 @@ impl Log {
         let lost_count = if self.is_awaiting_repair() { offset_count(gaps, uploaded_end) } else { 0 };
         let is_uploaded = Self::has_uploaded_gap(gaps, uploaded_end);
         if !is_uploaded {
+            self.persist_lost(gaps)?;
             self.remove_holes_from(i64::MIN)?;
         }
         self.guarded_below.store(if is_uploaded { uploaded_end.get() } else { UNGUARDED }, Ordering::Release);

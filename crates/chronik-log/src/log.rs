@@ -14,8 +14,8 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use chronik_disk::{DiskFile, OpenMode, overwrite};
 use chronik_protocol::records::BatchHeader;
@@ -37,6 +37,7 @@ use crate::journal::JournalEntryKind;
 use crate::missing_files::WritePosition;
 use crate::open_transactions::{EndedTransaction, UnstableTransactions};
 use crate::producer_state::ProducerState;
+use crate::scrub::CorruptTail;
 use crate::segment::Segment;
 use crate::tail_ring::TailRing;
 use crate::topic_id_sync::PendingTopicIdSync;
@@ -162,6 +163,8 @@ pub(crate) struct View {
     pub(crate) segments: Vec<Segment>,
     pub(crate) ring: Option<Box<TailRing>>,
     pub(crate) epochs: EpochCache,
+    /// Bounded by the scrubber's rechecks.
+    pub(crate) corrupt: Vec<Weak<CorruptTail>>,
 }
 
 /// The end of a leader epoch in a log (KIP-101).
@@ -266,6 +269,7 @@ impl Log {
                 segments: parts.segments,
                 ring: None,
                 epochs: parts.epochs,
+                corrupt: Vec::new(),
             }),
         };
         log.reload_transactions(&log.writer.lock().producers);

@@ -5,14 +5,14 @@
 //! | A deleted or replaced segment that is still open | copied back from its descriptor |
 //! | Any other deleted or shortened segment | the lost records become a [gap](Log::gaps) |
 //! | Any other closed segment that has grown | scanned again, because it may be a copy from before its compaction |
-//! | A segment with an [erased] range | split there; the lost records become a gap |
+//! | A segment with a corrupt range that was not repaired | [split] there; the lost records become a gap |
 //! | An index | rebuilt from its segment |
 //! | The directory, the topic id, the leader epochs or the `hole` file | written again from memory |
 //! | A producer snapshot | forgotten; an earlier one and the segments replace it |
 //!
 //! An index, a topic id or leader epochs with the wrong contents count as deleted.
 
-mod erased;
+mod split;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_disk::{DiskFile, OpenMode};
+use chronik_protocol::records::BATCH_HEADER_BYTES;
 use chronik_types::{Now, Offset, TopicId};
 
 use crate::epoch_cache::EpochCache;
@@ -58,6 +59,12 @@ struct Listing(BTreeMap<String, u64>);
 /// Whether a file of this length can be the segment's. Only the active one grows before its size is published.
 fn fits(segment: &Segment, is_active: bool, len_bytes: u64) -> bool {
     segment.size_bytes == len_bytes || is_active && segment.size_bytes < len_bytes
+}
+
+/// Whether the file has only zeros in the place of a header.
+fn is_zeroed(file: &dyn DiskFile, position: u64) -> bool {
+    let mut header = [1; BATCH_HEADER_BYTES];
+    file.read_at(&mut header, position).is_ok() && header == [0; BATCH_HEADER_BYTES]
 }
 
 impl Listing {
@@ -112,7 +119,7 @@ impl Log {
         // An append gives a shortened file its length back, with zeros in the place of the earlier writes.
         let Some(WritePosition { base_offset, position, offset }) = earlier else { return };
         let file = if base_offset == active { file } else { self.open_complete(base_offset, OpenMode::Read) };
-        if file.is_ok_and(|file| erased::is_zeroed(&*file, position)) {
+        if file.is_ok_and(|file| is_zeroed(&*file, position)) {
             self.report_suspected_corruption(offset);
         }
     }
@@ -270,6 +277,7 @@ impl Log {
             self.store_segment(segment)?;
         }
         self.publish_segments(kept, holes);
+        self.mark_lost(&mut writer, &self.gaps());
         if dirty_from.is_some_and(|offset| Some(Offset(offset)) < self.cleaned_up_to()) {
             self.set_cleaned_up_to(dirty_from);
         }

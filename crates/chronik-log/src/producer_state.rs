@@ -9,6 +9,7 @@ mod snapshot;
 mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker};
@@ -131,6 +132,22 @@ impl ProducerState {
                 .then_some((producer_id, ProducerEntry { current_txn_first_offset: first_offset, ..*entry }))
         };
         let changes: Vec<_> = self.open.producers().filter_map(corrected).collect();
+        for (producer_id, entry) in &changes {
+            self.replace(*producer_id, Some(*entry));
+        }
+        !changes.is_empty()
+    }
+
+    /// Records that the log lacks the batches in `gaps`. Returns whether anything has changed.
+    pub(crate) fn mark_lost(&mut self, gaps: &[Range<Offset>]) -> bool {
+        let marked = |(producer_id, entry): (&i64, &ProducerEntry)| {
+            let mut marked = *entry;
+            for gap in gaps {
+                marked.mark_lost(gap);
+            }
+            (marked != *entry).then_some((*producer_id, marked))
+        };
+        let changes: Vec<_> = self.entries.iter().filter_map(marked).collect();
         for (producer_id, entry) in &changes {
             self.replace(*producer_id, Some(*entry));
         }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::DiskFile;
+use chronik_protocol::records::BatchError;
 use chronik_types::Offset;
 
 use crate::file_cache::{FileKey, FileKind};
@@ -241,7 +242,19 @@ impl Log {
             return Ok(Plan::Done(result));
         }
         self.check_not_in_gap(&view, start_offset)?;
-        Ok(Target::at(&view, start_offset.get()).map_or(Plan::Done(result), Plan::File))
+        let Some(target) = Target::at(&view, start_offset.get()) else { return Ok(Plan::Done(result)) };
+        let tails = view.corrupt_tails().filter(|tail| tail.location.segment == target.base_offset);
+        let Some(tail) = tails.min_by_key(|tail| tail.location.position) else {
+            return Ok(Plan::File(target));
+        };
+        drop(view);
+        let (position, offset) = (tail.location.position, tail.offsets.start);
+        if start_offset < offset {
+            return Ok(Plan::File(Target { next_offset: offset.get(), size_bytes: position, ..target }));
+        }
+        self.report_suspected_corruption(offset);
+        let error = BatchError::Inconsistent("it awaits its repair");
+        Err(self.read_failed(target.base_offset, ScanError::Batch { position, error }))
     }
 
     fn record_lag(&self, lag_bytes: u64) {

@@ -3,13 +3,15 @@
 //! Without scrubbing, silent corruption is noticed only when a record is read, possibly from the last replica that has
 //! it. A [`Scrubber`] periodically reads all logs at a throttled rate, and gives priority to ranges that readers
 //! report. It returns each corrupt batch to its caller, which fetches another replica's copy and calls [`Log::repair`].
-//! The scrubber rechecks the batch until it is valid. It also has each log [verify its files](Log::verify_files).
+//! Readers do not get the batch meanwhile. If it stays corrupt, the log [treats it as lost](Log::distrust). The scrubber
+//! also has each log [verify its files](Log::verify_files).
 
 mod yielding;
 
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use chronik_config::Settings;
 use chronik_protocol::records::BatchHeader;
@@ -17,6 +19,7 @@ use chronik_types::{MonotonicMs, Now, Offset, TopicPartition};
 
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::FileKind;
+use crate::log::View;
 use crate::missing_files::FILES_SUSPECTED;
 use crate::reader::choose_segment;
 use crate::scan::{BatchWalker, FAILED_READS_MIN, ScanError};
@@ -38,11 +41,13 @@ const RECHECKS_MAX: usize = 256;
 /// The initial delay before a corrupt batch is rechecked, in milliseconds: long enough to fetch from another replica.
 /// It doubles with each attempt.
 const RETRY_MS_MIN: u64 = 50;
-/// The maximum recheck delay. The replica that has the batch may be offline for a long time.
+/// The maximum recheck delay.
 const RETRY_MS_MAX: u64 = 30_000;
 
-/// How long a repair may take, in milliseconds, before an erased range becomes a gap.
-const REPAIR_MS_MAX: u64 = 1_000;
+/// How long a repair may take, in milliseconds, before the corrupt range becomes a gap.
+const REPAIR_MS: u64 = 1_000;
+/// The same while [another replica has yet to respond](Corruption::await_replicas).
+const REPAIR_MS_MAX: u64 = 10_000;
 
 /// The settings of a [`Scrubber`].
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -75,25 +80,50 @@ pub struct Corruption {
     pub attempt: u32,
     /// When it was first found.
     found_at: MonotonicMs,
-    /// The number of repair requests sent to other replicas.
-    request_count: Arc<AtomicUsize>,
-    /// The base offset in the batch's header, which may itself be corrupt.
-    claimed_offset: Offset,
+    requests: Arc<RepairRequests>,
     pub(crate) location: BatchLocation,
 }
 
+/// The repair requests sent to other replicas for one corrupt batch.
+#[derive(Default)]
+struct RepairRequests {
+    count: AtomicUsize,
+    is_awaited: AtomicBool,
+}
+
 impl Corruption {
-    /// Counts a repair request to another replica, and returns the number of earlier requests.
-    pub fn count_request(&self) -> usize {
-        self.request_count.fetch_add(1, Ordering::Relaxed)
+    /// The number of repair requests so far.
+    pub fn request_count(&self) -> usize {
+        self.requests.count.load(Ordering::Relaxed)
     }
 
-    /// The offset to fetch from another replica. That replica may have more data in a compaction gap than one fetch
-    /// returns, so every second round starts at the offset in the batch's header.
-    pub fn fetch_offset(&self, round: usize) -> Offset {
-        let offset = if round % 2 == 1 { self.claimed_offset.max(self.offset) } else { self.offset };
-        // The log start offset may be within the batch.
-        offset.max(self.log.log_start_offset())
+    /// Counts a repair request to another replica.
+    pub fn count_request(&self) {
+        self.requests.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Sets whether another replica has yet to respond, which gives the repair more time.
+    pub fn await_replicas(&self, is_awaited: bool) {
+        self.requests.is_awaited.store(is_awaited, Ordering::Relaxed);
+    }
+
+    /// The offset to fetch from another replica. The log start offset may be within the batch.
+    pub fn fetch_offset(&self) -> Offset {
+        self.offset.max(self.log.log_start_offset())
+    }
+}
+
+/// The end of a segment, from a corrupt batch on. It is not served while its recheck holds this.
+pub(crate) struct CorruptTail {
+    pub(crate) location: BatchLocation,
+    pub(crate) offsets: Range<Offset>,
+}
+
+impl View {
+    /// The known corruption that no truncation can have removed.
+    pub(crate) fn corrupt_tails(&self) -> impl Iterator<Item = Arc<CorruptTail>> {
+        let tails = self.corrupt.iter().filter_map(Weak::upgrade);
+        tails.filter(|tail| tail.location.truncation_count == self.truncation_count)
     }
 }
 
@@ -140,15 +170,19 @@ struct Recheck {
     scan: RangeScan,
     /// The corruption last found in this range.
     found: Option<Corruption>,
+    /// Keeps readers from that corruption, until the scan has passed it.
+    tail: Option<Arc<CorruptTail>>,
     not_before: MonotonicMs,
 }
 
 impl Recheck {
     /// Whether the repair of `damage` has had its time.
     fn is_overdue(&self, now: MonotonicMs, damage: &Corruption) -> bool {
-        self.found
-            .as_ref()
-            .is_some_and(|it| it.offset == damage.offset && REPAIR_MS_MAX <= now.since_ms(it.found_at))
+        self.found.as_ref().is_some_and(|it| {
+            let is_awaited = it.requests.is_awaited.load(Ordering::Relaxed);
+            let repair_ms = if is_awaited { REPAIR_MS_MAX } else { REPAIR_MS };
+            it.offset == damage.offset && repair_ms <= now.since_ms(it.found_at)
+        })
     }
 }
 
@@ -215,7 +249,7 @@ impl Scrubber {
             }
             // Records that no follower can read would never be committed.
             let scan = RangeScan::new(log, offset, Some(i64::MAX), REPORTED_RANGE_BYTES);
-            self.rechecks.push(Recheck { scan, found: None, not_before: now });
+            self.rechecks.push(Recheck { scan, found: None, tail: None, not_before: now });
         }
         let due = self.rechecks.iter().enumerate().filter(|(_, recheck)| recheck.not_before <= now);
         let due = due.min_by_key(|(_, recheck)| recheck.not_before).map(|(at, _)| at);
@@ -261,6 +295,7 @@ impl Scrubber {
         let damage = match outcome {
             Outcome::Finished => None,
             Outcome::Continue => {
+                recheck.tail.take_if(|tail| tail.offsets.start.get() < recheck.scan.next_offset);
                 self.rechecks.push(Recheck { not_before: now, ..recheck });
                 None
             }
@@ -268,13 +303,15 @@ impl Scrubber {
             Outcome::Corrupt(damage, _) if recheck.found.is_none() && self.expedite_recheck(now, &damage) => {
                 None
             }
-            Outcome::Corrupt(damage, _)
-                if recheck.is_overdue(now, &damage) && damage.log.remove_erased(time, &damage) =>
-            {
-                None
-            }
-            Outcome::Corrupt(damage, _) => {
-                Some(self.schedule_recheck(now, recheck.scan, recheck.found, damage))
+            Outcome::Corrupt(damage, segment_end) => {
+                if recheck.is_overdue(now, &damage) {
+                    if damage.log.distrust(time, &damage) {
+                        return (read_bytes, None);
+                    }
+                    // Readers expedite rechecks, and each attempt reads the segment.
+                    recheck.found = recheck.found.map(|found| Corruption { found_at: now, ..found });
+                }
+                Some(self.schedule_recheck(now, recheck.scan, recheck.found, (damage, segment_end)))
             }
         };
         (read_bytes, damage)
@@ -321,7 +358,7 @@ impl Scrubber {
                     RangeScan::new(Arc::clone(&scan.log), scan.next_offset, Some(segment_end), u64::MAX);
                 scan.next_offset = segment_end;
                 self.pass = Some(scan);
-                Some(self.schedule_recheck(now, rest, None, damage))
+                Some(self.schedule_recheck(now, rest, None, (damage, segment_end)))
             }
         };
         (read_bytes, damage)
@@ -333,18 +370,24 @@ impl Scrubber {
         now: MonotonicMs,
         scan: RangeScan,
         found: Option<Corruption>,
-        damage: Corruption,
+        (damage, segment_end): (Corruption, i64),
     ) -> Corruption {
         let damage = match found.filter(|found| found.offset == damage.offset) {
-            Some(Corruption { attempt, request_count, found_at, .. }) => {
-                Corruption { attempt: attempt.saturating_add(1), request_count, found_at, ..damage }
+            Some(Corruption { attempt, requests, found_at, .. }) => {
+                Corruption { attempt: attempt.saturating_add(1), requests, found_at, ..damage }
             }
             None => damage,
         };
         if self.rechecks.len() < RECHECKS_MAX {
             let pause_ms = RETRY_MS_MIN.checked_shl(damage.attempt.min(16)).unwrap_or(RETRY_MS_MAX);
             let not_before = now.plus_ms(pause_ms.min(RETRY_MS_MAX));
-            self.rechecks.push(Recheck { scan, found: Some(damage.clone()), not_before });
+            let offsets = damage.offset..Offset(segment_end);
+            let tail = Arc::new(CorruptTail { location: damage.location, offsets });
+            let mut view = damage.log.view.lock();
+            view.corrupt.retain(|earlier| 0 < earlier.strong_count());
+            view.corrupt.push(Arc::downgrade(&tail));
+            drop(view);
+            self.rechecks.push(Recheck { scan, found: Some(damage.clone()), tail: Some(tail), not_before });
         }
         damage
     }
@@ -387,7 +430,7 @@ impl RangeScan {
                 self.next_offset = snapshot.next_offset;
                 (verifier.read_bytes, Outcome::Continue)
             }
-            Err(VerifyError::Batch { position, offset, claimed_offset, reason }) => {
+            Err(VerifyError::Batch { position, offset, reason }) => {
                 // The open file may have been replaced with an intact one.
                 log.dir.shared.files.remove_segment(snapshot.file_generation, snapshot.base_offset);
                 // The batch may precede this step's start offset. The next step must start with it.
@@ -395,11 +438,10 @@ impl RangeScan {
                 let damage = Corruption {
                     log: Arc::clone(log),
                     offset: Offset(offset),
-                    claimed_offset: Offset(claimed_offset),
                     reason,
                     attempt: 0,
                     found_at: now.monotonic,
-                    request_count: Arc::default(),
+                    requests: Arc::default(),
                     location: snapshot.location(position),
                 };
                 (verifier.read_bytes, Outcome::Corrupt(damage, snapshot.next_offset))
@@ -424,12 +466,18 @@ impl SegmentSnapshot {
         BatchLocation { segment: base_offset, position, file_generation, truncation_count }
     }
 
+    /// Whether a batch starts at or after `from`, and ends within the segment.
+    pub(crate) fn has_offsets(&self, header: &BatchHeader, from: i64) -> bool {
+        from <= header.base_offset.get()
+            && header.last_offset().is_some_and(|last| last.get() < self.next_offset)
+    }
+
     /// Validates a batch's offsets and leader epoch, which the CRC does not cover, and describes any mismatch. The
     /// batch must start at `expected`, or later if compaction has left a gap.
     pub(crate) fn mismatch(&self, header: &BatchHeader, expected: Option<i64>) -> Option<String> {
         let base_offset = header.base_offset.get();
         let last_offset = header.last_offset().map_or(i64::MAX, Offset::get);
-        if base_offset < expected.unwrap_or(self.base_offset) || self.next_offset <= last_offset {
+        if !self.has_offsets(header, expected.unwrap_or(self.base_offset)) {
             return Some(format!("the batch has unexpected offsets {base_offset} to {last_offset}"));
         }
         let epoch = header.partition_leader_epoch.get();
@@ -442,7 +490,7 @@ enum VerifyError {
     /// The file cannot be opened or read.
     Io(io::Error),
     /// A batch is corrupt.
-    Batch { position: u64, offset: i64, claimed_offset: i64, reason: String },
+    Batch { position: u64, offset: i64, reason: String },
 }
 
 /// The position of a batch, and the offset after the previous batch if that is known.
@@ -482,7 +530,16 @@ impl SegmentVerifier<'_> {
             Cursor { location, current, after_gap: None }
         });
         let mut walker = BatchWalker::batches(&*file, current.position, size_bytes);
-        while self.read_bytes < STEP_BYTES && current.expected.is_none_or(|next| next < end_offset) {
+        let mut is_past_end = false;
+        loop {
+            if current.expected.is_some_and(|next| end_offset <= next) {
+                // A batch may reach the end only because its offset is corrupt, which the next one shows.
+                if after_gap.is_none() || std::mem::replace(&mut is_past_end, true) {
+                    break;
+                }
+            } else if STEP_BYTES <= self.read_bytes {
+                break;
+            }
             let mut failed_reads = 0;
             let found = loop {
                 let reason = match walker.next_batch() {
@@ -509,10 +566,7 @@ impl SegmentVerifier<'_> {
                         break found;
                     }
                     let (position, offset) = self.locate_corruption(after_gap, current, &*file)?;
-                    let mut claimed_offset = [0; 8];
-                    file.read_at(&mut claimed_offset, position).map_err(VerifyError::Io)?;
-                    let claimed_offset = i64::from_be_bytes(claimed_offset);
-                    return Err(VerifyError::Batch { position, offset, claimed_offset, reason });
+                    return Err(VerifyError::Batch { position, offset, reason });
                 }
                 walker = BatchWalker::batches(&*file, current.position, size_bytes);
             };

@@ -507,6 +507,14 @@ impl Leader {
         self.pending.clone().filter(|pending| pending.partition_epoch == partition_epoch)
     }
 
+    /// Lets a replica join the ISR at `offset`, although this leader's epoch began later. The caller knows that no later
+    /// record is committed. Returns whether this changes anything.
+    pub fn limit_epoch_start(&mut self, offset: Offset) -> bool {
+        let is_lower = offset < self.epoch_start_offset;
+        self.epoch_start_offset = self.epoch_start_offset.min(offset);
+        is_lower
+    }
+
     fn expand(&mut self, node: NodeId) -> Option<IsrProposal> {
         if self.pending.is_some()
             || self.is_recovering

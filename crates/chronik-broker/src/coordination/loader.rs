@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use chronik_coordinator::Coordinator;
-use chronik_types::{ErrorCode, MonotonicMs, Now};
+use chronik_types::{ErrorCode, MonotonicMs, Now, Offset};
 use parking_lot::{Mutex, RwLock};
 
 use crate::audit::DETAIL_EVENT;
@@ -280,6 +280,9 @@ impl<C: Coordinator> Job<C> {
 }
 
 fn log_failure<C: Coordinator>(load: &Load<C>, error: &LoadError) {
+    if let LoadError::Batch { offset, .. } = error {
+        load.partition.log().report_suspected_corruption(Offset(*offset));
+    }
     let reason = std::error::Error::source(error).map(ToString::to_string);
     tracing::error!(
         topic = &*load.partition.topic,

@@ -8,10 +8,12 @@
 //! | all on a follower | hands over once that follower is in the ISR |
 //! | in the bucket | serves them from there, also to its followers, and hands over likewise |
 //! | on no single follower, and a link copies the partition | waits for the link to copy them again |
+//! | on no single follower, and the rest was never committed | hands over to a follower that has reached the gap, sets its later records aside, and truncates them |
 //! | partly on followers | lets the follower with the most skip the rest, and hands over to it |
 //! | on no replica | accepts the loss, and readers skip the gap |
 //!
-//! The last three need the log end offsets of all replicas, so they wait for a broker that is offline.
+//! The last four need the log end offsets of all replicas, so they wait for a broker that is offline. Only a gap in the
+//! leader's own epoch does not, because its high watermark is exact there.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -22,6 +24,7 @@ use chronik_replication::follower::decode_hole_end;
 use chronik_types::Offset;
 
 use super::Partition;
+use super::replicas::fail;
 
 impl Partition {
     /// The offset below which the bucket can stand in for the log. Older values of a compacted log would revive keys
@@ -69,12 +72,58 @@ impl Partition {
     }
 
     /// Whether a follower may skip the gap at its log end, because it has records that this leader lacks, and no replica
-    /// has more.
-    pub(crate) fn may_skip_gap(&self, fetch_offset: Offset) -> bool {
+    /// has more. If so, reports the loss of the rest.
+    pub(crate) fn allow_skipping_gap(&self, fetch_offset: Offset) -> bool {
         let image = self.services.metadata.image();
-        self.first_unavailable(&self.log.gaps()).is_some_and(|first| first < fetch_offset)
+        let may_skip = self.first_unavailable(&self.log.gaps()).is_some_and(|first| first < fetch_offset)
             && !self.is_copied_by_link(&image)
             && self.furthest_follower_end(&image) == Some(fetch_offset)
+            && !self.is_uncommitted_from(&image, fetch_offset);
+        if may_skip {
+            self.report_lost_from(fetch_offset);
+        }
+        may_skip
+    }
+
+    fn report_lost_from(&self, offset: Offset) {
+        if self.log.count_lost_from(offset) {
+            let (topic, index) = (&self.topic, self.index);
+            tracing::error!(
+                "{topic}-{index} has lost records from offset {offset} on, and no other replica has them"
+            );
+        }
+    }
+
+    /// Whether nothing shows that a record from `offset` on was committed. A mirror's records are committed in its source.
+    fn is_uncommitted_from(&self, image: &MetadataImage, offset: Offset) -> bool {
+        let Some(state) = self.state_in(image) else { return false };
+        let recovered_end = state.recovery_epoch.map_or(Offset::ZERO, |epoch| self.start_of_epoch(epoch));
+        // A follower that fetches at a hole has had records after it.
+        let has_had_more = self.replicas.lock().leader().is_some_and(|leader| {
+            let starts = state.replicas.iter().filter_map(|node| leader.replica(*node)?.log_start_offset);
+            starts.filter_map(decode_hole_end).any(|hole_end| offset < hole_end)
+        });
+        self.high_watermark().max(recovered_end) <= offset
+            && !has_had_more
+            && self.read_only_mirror(image).is_none()
+    }
+
+    /// Fails the appends that wait for offsets up to the last gap's end, because their records may be lost.
+    fn fail_lost_appends(&self, image: &MetadataImage, gaps_end: Offset) {
+        if self.high_watermark() < gaps_end && self.read_only_mirror(image).is_none() {
+            self.has_uncommitted_gap.store(true, Ordering::Release);
+            let waiting = self.replicas.lock().take_committed(gaps_end);
+            fail(self.services.clock.now(), waiting, Vec::new());
+        }
+    }
+
+    /// Lets a follower join the ISR at `offset`, where a gap keeps it from reaching this leader's epoch.
+    fn admit_followers_at(&self, offset: Offset) {
+        if self.replicas.lock().leader().is_some_and(|leader| leader.limit_epoch_start(offset)) {
+            // The high watermark lags in earlier epochs, so only the followers' logs suggest that they were uncommitted.
+            self.report_lost_from(offset);
+            self.subscribers.mark_changed();
+        }
     }
 
     fn is_copied_by_link(&self, image: &MetadataImage) -> bool {
@@ -87,24 +136,36 @@ impl Partition {
         (self.furthest_follower_end(&self.services.metadata.image())? < awaited.end).then_some(awaited)
     }
 
-    /// On the leader, accepts the gaps once no follower can have more of their records than the bucket.
+    /// On the leader, accepts the gaps in committed records once no follower can have more of them than the bucket.
     pub(crate) fn settle_gaps(&self, image: &MetadataImage) -> Result<(), LogError> {
         if self.log.hole().is_none() || self.check_role().is_err() {
             return Ok(());
         }
         let gaps = self.log.gaps();
-        let first = self.first_unavailable(&gaps);
-        let may_be_elsewhere = |first| {
-            self.is_copied_by_link(image) || self.furthest_follower_end(image).is_none_or(|end| first < end)
-        };
-        if self.log.is_awaiting_repair() && first.is_some_and(may_be_elsewhere) {
+        // A hole without a gap marks a corrupt segment. Any other member of the ISR is a better leader.
+        let has_successor = self.state_in(image).is_some_and(|state| 1 < state.isr.len());
+        if gaps.is_empty() && self.log.hole_within().is_some() && has_successor {
             return Ok(());
+        }
+        let first = self.first_unavailable(&gaps);
+        if let Some((first, last)) = first.zip(gaps.last()).filter(|_| self.log.is_awaiting_repair()) {
+            self.fail_lost_appends(image, last.end);
+            let furthest = self.furthest_follower_end(image).filter(|_| !self.is_copied_by_link(image));
+            let Some(kept_end) = furthest.map(|end| end.max(first)) else { return Ok(()) };
+            if kept_end < last.end && self.is_uncommitted_from(image, kept_end) {
+                self.admit_followers_at(kept_end);
+                return Ok(());
+            }
+            if first < kept_end {
+                return Ok(());
+            }
         }
         let uploaded_end = self.uploaded_end();
         if !Log::has_uploaded_gap(&gaps, uploaded_end) {
             self.record_leading_with_holes();
         }
         let lost_count = self.log.accept_gaps(&gaps, uploaded_end)?;
+        self.has_uncommitted_gap.store(false, Ordering::Release);
         if let Some((first, last)) = first.zip(gaps.last()).filter(|_| 0 < lost_count) {
             tracing::error!(
                 "{}-{} has lost {lost_count} offsets between {first} and {}, and no other replica has them. Consumers \

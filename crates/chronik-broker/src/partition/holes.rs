@@ -76,6 +76,7 @@ impl Partition {
         }
         let has_hole = self.next_hole().is_some();
         self.fetches_from_hole.fetch_and(has_hole, Ordering::AcqRel);
+        self.has_uncommitted_gap.fetch_and(self.log.hole().is_some(), Ordering::AcqRel);
         Ok(if has_hole { backoff_ms(response.error).max(BACKOFF_MS) } else { 0 })
     }
 

@@ -32,7 +32,10 @@ impl Partition {
         let earlier = recovery_epoch
             .and_then(|it| self.log.end_offset_for_epoch(LeaderEpoch(it.get().checked_sub(1)?)));
         let committed_end = self.high_watermark().max(earlier.map_or(Offset::ZERO, |it| it.end_offset));
-        let end = if self.log.last_record_epoch() < recovery_epoch {
+        let has_only_copy = RECOVERY_FORMAT <= image.format_version()
+            && self.has_uncommitted_gap.load(Ordering::Acquire)
+            && self.log.hole().is_some();
+        let end = if self.log.last_record_epoch() < recovery_epoch || has_only_copy {
             self.log.log_end_offset()
         } else if RECOVERY_FORMAT <= image.format_version()
             && !is_mirror

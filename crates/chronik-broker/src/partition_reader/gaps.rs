@@ -33,7 +33,7 @@ impl PartitionReader<'_> {
             Err(LogError::Missing { .. }) if offset < partition.uploaded_end() => {
                 self.read_uploaded(remote, request)
             }
-            Err(LogError::Missing { end, .. }) if partition.may_skip_gap(offset) => {
+            Err(LogError::Missing { end, .. }) if partition.allow_skipping_gap(offset) => {
                 Ok(Some(self.placeholder(offset..end, last_epoch)))
             }
             Err(error) => Err(self.report(offset, &error)),

@@ -142,8 +142,11 @@ impl PartitionReader<'_> {
                 "cannot read records: {error}"
             );
         }
-        // Corrupt data is repaired from another replica, so return a retriable error.
-        let is_repaired = matches!(error, LogError::Corrupt { .. }) && partition.is_replicated();
-        if is_repaired { ErrorCode::KafkaStorageError } else { error.error_code() }
+        // Corrupt data is repaired or becomes a gap, so return a retriable error.
+        if matches!(error, LogError::Corrupt { .. }) {
+            ErrorCode::KafkaStorageError
+        } else {
+            error.error_code()
+        }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! All replicas hold the same bytes below the high watermark. A broker that finds a corrupt batch fetches it from
 //! another replica, as Kafka's replica verification tool does, and overwrites its own. The ISR and the leader do not
-//! change, and readers get the records again within milliseconds.
+//! change, and readers get the records again within milliseconds. If no replica has a matching batch, the log treats it
+//! as lost, and the replica withdraws and fetches again (ADR 15).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,8 +62,7 @@ impl ReplicaFetchers {
         let (partition, offset) = (damage.log.topic_partition(), damage.offset);
         if damage.attempt == 0 && sources.is_empty() {
             tracing::error!(
-                "{partition} is corrupt at offset {offset} ({}), and no other active broker has a replica. \
-                 Reads of it fail until one does, or until the records are deleted",
+                "{partition} is corrupt at offset {offset} ({}), and no other active broker has a replica",
                 damage.reason
             );
         } else if damage.attempt == 0 {
@@ -71,22 +71,19 @@ impl ReplicaFetchers {
                 damage.reason
             );
         }
-        if sources.is_empty()
-            || self.cluster.is_stopping()
-            || self.repairs.is_request_in_flight.swap(true, Ordering::AcqRel)
-        {
+        let request_count = damage.request_count();
+        let is_busy = self.repairs.is_request_in_flight.load(Ordering::Acquire);
+        damage.await_replicas(is_busy || request_count < sources.len());
+        if sources.is_empty() || is_busy || self.cluster.is_stopping() {
             return;
         }
-        // Try each replica in turn, then start another round.
-        let request_number = damage.count_request();
-        let (round, at) = (request_number / sources.len(), request_number % sources.len());
-        let wanted_offset = damage.fetch_offset(round);
-        let target = sources.get(at).and_then(|source| Some((*source, endpoint_of(&image, *source)?)));
-        let frame = encode_repair(damage.log.topic_id(), partition.partition, wanted_offset);
-        let (Some((source, address)), Ok(frame)) = (target, frame) else {
-            self.repairs.is_request_in_flight.store(false, Ordering::Release);
-            return;
-        };
+        // Try each replica in turn.
+        let source = sources.get(request_count % sources.len());
+        damage.count_request();
+        let target = source.and_then(|source| Some((*source, endpoint_of(&image, *source)?)));
+        let frame = encode_repair(damage.log.topic_id(), partition.partition, damage.fetch_offset());
+        let (Some((source, address)), Ok(frame)) = (target, frame) else { return };
+        self.repairs.is_request_in_flight.store(true, Ordering::Release);
         let fetchers = Arc::downgrade(self);
         let done = Box::new(move |response: Result<Bytes, PeerError>| {
             let Some(fetchers) = fetchers.upgrade() else { return };

@@ -102,7 +102,8 @@ fn a_replica_whose_active_segment_is_emptied_leaves_the_isr() {
         for offset in 3..5 {
             append(offset);
         }
-        run_tasks(&fixture, 13_000);
+        // No replica responds to the repair request.
+        run_tasks(&fixture, 25_000);
         assert!(!fixture.image().topic("shared").unwrap().partition(INDEX).unwrap().isr.contains(&NODE));
     }
 }

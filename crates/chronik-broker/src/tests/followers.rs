@@ -165,7 +165,7 @@ fn a_follower_with_a_full_disk_still_updates_its_high_watermark_and_log_start() 
 }
 
 /// A leader assumes that a follower has all records below its fetch offset. A follower with a hole truncates to the
-/// hole once it has left the ISR. A leader continues with the log that it has.
+/// hole once it has left the ISR. A leader that is alone in the ISR continues with the log that it has.
 #[test]
 fn a_follower_with_a_hole_in_its_log_refetches_from_the_hole() {
     let fixture = three_brokers();
@@ -194,7 +194,11 @@ fn a_follower_with_a_hole_in_its_log_refetches_from_the_hole() {
 
     let fixture = restart_with_hole(fixture, 1);
     elect_leader(&fixture, 1);
+    assert_eq!(hole(&fixture), (3, Some(1), (1, 1)), "another member of the ISR is a better leader");
+    update_isr(&fixture, &[1]);
+    fixture.run(Task::Controller);
     assert_eq!(hole(&fixture), (3, None, (3, 1)));
+    update_isr(&fixture, &[1, 3]);
     elect_leader(&fixture, 3);
     assert_eq!(hole(&fixture), (3, None, (3, 1)), "after the broker has led, its log is authoritative");
     assert!(!fixture.disk.exists(&Path::new(LOG_DIR).join("shared-0/hole")).unwrap());

@@ -2,18 +2,25 @@
 
 use std::path::Path;
 
-use chronik_metadata::{FenceBroker, SetPartitionLeader, UpdateIsr};
+use chronik_disk::{Disk as _, OpenMode};
+use chronik_metadata::{
+    FenceBroker, RECOVERY_FORMAT, SetFormatVersion, SetPartitionLeader, UnfenceBroker, UpdateIsr,
+};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
-use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, FetchRequest};
+use chronik_protocol::messages::{
+    DescribeLogDirsRequest, DescribeLogDirsResponse, FetchRequest, ProduceResponse,
+};
 use chronik_protocol::records::{BatchIter, BatchOptions};
 use chronik_types::{ErrorCode, NodeId, Offset};
 
 use super::followers::{
     apply_response, as_stored, batch, empty_response, follower_request, only_partition, update_isr, write,
 };
-use super::leadership::{INDEX, TOPIC, apply, elect_leader, replica_fetch, three_brokers};
-use super::{Fixture, LOG_DIR, NODE, Task, code};
+use super::leadership::{
+    INDEX, TOPIC, apply, elect_leader, idempotent_options, produce_with, replica_fetch, three_brokers,
+};
+use super::{Fixture, LOG_DIR, NODE, Pending, Task, code, take_response};
 use crate::partition::{LeaderResponse, Partition};
 
 /// Makes the next appends to a log fill segments of two records each, until its settings change.
@@ -28,7 +35,7 @@ pub(super) fn remove_segment(disk: &dyn chronik_disk::Disk, topic: &str, base_of
 }
 
 /// This broker leads `shared-0`, whose six committed records are in the segments 0, 2 and 4.
-fn leader() -> Fixture {
+pub(super) fn leader() -> Fixture {
     let fixture = three_brokers();
     use_small_segments(&fixture.partition("shared", 0));
     (0..6).for_each(|_| _ = write(&fixture, batch("value")).unwrap());
@@ -56,7 +63,7 @@ fn elected_without(base_offset: i64) -> Fixture {
 }
 
 /// The leader and the ISR after the broker has had time to act.
-fn settle(fixture: &Fixture) -> (i32, Vec<i32>) {
+pub(super) fn settle(fixture: &Fixture) -> (i32, Vec<i32>) {
     for _ in 0..5 {
         fixture.run(Task::Apply);
         fixture.run(Task::Scrub);
@@ -75,7 +82,7 @@ fn batches(data: &PartitionData) -> Vec<(i64, i32)> {
     headers.map(|header| (header.base_offset.get(), header.record_count)).collect()
 }
 
-fn consume(fixture: &Fixture, fetch_offset: i64) -> Result<Vec<(i64, i32)>, ErrorCode> {
+pub(super) fn consume(fixture: &Fixture, fetch_offset: i64) -> Result<Vec<(i64, i32)>, ErrorCode> {
     let partitions =
         vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "shared".to_owned(), partitions, ..Default::default() }];
@@ -94,7 +101,7 @@ fn follow(fixture: &Fixture, node: i32, end: i64) -> (i64, Vec<(i64, i32)>) {
 }
 
 /// The leader shows that it has the record at `offset`.
-fn offer(fixture: &Fixture, offset: i64) {
+pub(super) fn offer(fixture: &Fixture, offset: i64) {
     let (epoch, records) =
         (fixture.partition("shared", 0).leader_epoch().get(), as_stored(batch("value"), offset, 0));
     assert_eq!(
@@ -103,12 +110,12 @@ fn offer(fixture: &Fixture, offset: i64) {
     );
 }
 
-fn reported_lag(fixture: &Fixture) -> i64 {
+pub(super) fn reported_lag(fixture: &Fixture) -> i64 {
     let response: DescribeLogDirsResponse = fixture.call(4, &DescribeLogDirsRequest { topics: None });
     response.results[0].topics.iter().find(|topic| topic.name == "shared").unwrap().partitions[0].offset_lag
 }
 
-fn offsets(fixture: &Fixture) -> (i64, i64) {
+pub(super) fn offsets(fixture: &Fixture) -> (i64, i64) {
     let partition = fixture.partition("shared", 0);
     (partition.log().log_start_offset().get(), partition.log().log_end_offset().get())
 }
@@ -168,6 +175,7 @@ fn the_follower_with_most_of_a_lost_segment_skips_the_rest_and_leads() {
         assert_eq!(follow(&fixture, 3, base_offset + 1).1, [], "broker 2 may have more");
         assert_eq!(follow(&fixture, 2, base_offset).1, []);
         assert_eq!(follow(&fixture, 3, base_offset + 1).1, [(base_offset + 1, 0)]);
+        assert_eq!(fixture.partition("shared", 0).log().lost_offset_count(), 1);
         follow(&fixture, 3, 6);
         assert_eq!(settle(&fixture), (3, vec![3]));
     }
@@ -211,4 +219,87 @@ fn the_only_replica_serves_the_records_after_a_lost_segment() {
     assert_eq!(consume(&fixture, 2), Ok(vec![(4, 1), (5, 1)]));
     let partition = fixture.partition("shared", 0);
     assert_eq!((partition.log().lost_offset_count(), partition.log().log_end_offset()), (2, Offset(6)));
+}
+
+fn produce(fixture: &Fixture, sequence: i32) -> Pending {
+    produce_with(fixture, 9, idempotent_options(sequence))
+}
+
+fn error_of(pending: &Pending) -> ErrorCode {
+    code(take_response::<ProduceResponse>(pending, 9).responses[0].partition_responses[0].error_code)
+}
+
+/// Empties a segment of the running broker, and lets it notice.
+fn empty_segment(fixture: &Fixture, base_offset: i64) {
+    let path = Path::new(LOG_DIR).join(format!("shared-0/{base_offset:020}.log"));
+    fixture.disk.open(&path, OpenMode::ReadWrite).unwrap().truncate(0).unwrap();
+    fixture.partition("shared", 0).log().report_missing_file();
+    fixture.run(Task::Scrub);
+}
+
+/// This broker has six committed records. Two more wait for the fenced followers, and the last two had `acks=1`.
+fn leader_with_waiting_requests() -> (Fixture, [Pending; 2]) {
+    let fixture = leader();
+    let waiting = [0, 1].map(|sequence| produce(&fixture, sequence));
+    (0..2).for_each(|_| _ = write(&fixture, batch("value")).unwrap());
+    let isr = UpdateIsr::new(TOPIC, INDEX, &[NODE], None).with_elr(&[NodeId(2), NodeId(3)]);
+    let [second, third] = [2, 3].map(|node| FenceBroker::new(NodeId(node), None).into());
+    apply(&fixture, vec![second, third, isr.into()]);
+    (fixture, waiting)
+}
+
+#[test]
+fn a_leader_that_loses_uncommitted_records_hands_over_and_sets_the_later_ones_aside() {
+    // A follower may have a part of the segment, and the gap may precede the leader's epoch.
+    for (end, is_new_epoch) in [(6, false), (7, false), (6, true), (7, true)] {
+        let (fixture, waiting) = leader_with_waiting_requests();
+        if is_new_epoch {
+            let renewal = SetPartitionLeader::new(TOPIC, INDEX, Some(NODE));
+            apply(&fixture, vec![SetPartitionLeader { always_new_epoch: true, ..renewal }.into()]);
+        }
+        empty_segment(&fixture, 6);
+        let partition = fixture.partition("shared", 0);
+        replica_fetch(&fixture, 2, end, 0);
+        replica_fetch(&fixture, 3, 6, 0);
+        assert_eq!(settle(&fixture), (1, vec![1]));
+        assert!(partition.log().is_awaiting_repair() && !partition.allow_skipping_gap(Offset(end)));
+        assert_eq!(waiting.each_ref().map(error_of), [ErrorCode::NotLeaderOrFollower; 2]);
+        assert_eq!(0 < partition.log().lost_offset_count(), is_new_epoch);
+
+        apply(&fixture, vec![UnfenceBroker::new(NodeId(2), None).into()]);
+        replica_fetch(&fixture, 2, end, 0);
+        assert_eq!(settle(&fixture), (2, vec![2]));
+        apply(&fixture, vec![SetFormatVersion::new(RECOVERY_FORMAT).into()]);
+        apply_response(&fixture, empty_response(partition.leader_epoch().get(), 6, 6));
+        assert_eq!(offsets(&fixture), (0, 6));
+        assert!(partition.log().active_producers().is_empty());
+        let files = fixture.broker.partitions.set_aside_files();
+        assert_eq!(
+            files.into_iter().map(|(_, file)| file.offsets).collect::<Vec<_>>(),
+            [Offset(8)..Offset(10)]
+        );
+    }
+}
+
+#[test]
+fn the_retry_of_a_lost_batch_waits_for_the_other_replicas_and_fails_if_none_has_it() {
+    let fixture = leader();
+    let waiting = [0, 1, 2].map(|sequence| produce(&fixture, sequence));
+    for node in [2, 3] {
+        replica_fetch(&fixture, node, 9, 0);
+    }
+    assert_eq!(waiting.each_ref().map(error_of), [ErrorCode::None; 3]);
+    let retry = |sequence| {
+        let batch = super::leadership::batch(idempotent_options(sequence));
+        write(&fixture, batch.into()).map(|it| it.first_offset.get()).map_err(|error| error.error_code())
+    };
+    update_isr(&fixture, &[1]);
+    empty_segment(&fixture, 6);
+    assert_eq!([1, 2].map(retry), [Err(ErrorCode::KafkaStorageError), Ok(8)]);
+    apply(&fixture, [2, 3].map(|node| FenceBroker::new(NodeId(node), None).into()).to_vec());
+    for node in [2, 3] {
+        replica_fetch(&fixture, node, 6, 0);
+    }
+    settle(&fixture);
+    assert_eq!([1, 2, 3].map(retry), [Err(ErrorCode::OutOfOrderSequenceNumber), Ok(8), Ok(9)]);
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_disk::Disk as _;
+use chronik_disk::{Disk as _, Fault, FaultRule, Operation};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -13,7 +13,8 @@ use chronik_types::{ErrorCode, NodeId, Offset};
 use parking_lot::Mutex;
 
 use super::fetchers::decode_fetch;
-use super::followers::{apply_response, as_stored, batch, empty_response};
+use super::followers::{apply_response, as_stored, batch, empty_response, update_isr};
+use super::gaps::{consume, leader, offer, offsets, reported_lag, settle};
 use super::leadership::{TOPIC, elect_leader, produce, replica_fetch, three_brokers};
 use super::{Fixture, LOG_DIR, code, take_response};
 use crate::clock::Clock as _;
@@ -200,4 +201,54 @@ fn every_replica_is_tried_for_every_corrupt_batch() {
             tried.len()
         );
     }
+}
+
+/// Scrubs for `ms`. No other replica responds.
+fn scrub_for(fixture: &Fixture, ms: u64) {
+    for _ in 0..ms / 10 {
+        fixture.run(Task::Scrub);
+        fixture.advance(10);
+    }
+}
+
+/// A bit of the batch at offset 3 flips while the broker is stopped. Then broker `elected` leads.
+fn started_with_flipped_bit(byte: u64, elected: i32) -> Fixture {
+    let stopped = leader().shut_down();
+    let path = Path::new(LOG_DIR).join("shared-0/00000000000000000002.log");
+    stopped.disk.corrupt(&path, batch("value").len() as u64 + byte, 0x10).unwrap();
+    let fixture = stopped.start();
+    update_isr(&fixture, &[1, 2]);
+    elect_leader(&fixture, elected);
+    replica_fetch(&fixture, 2, 6, 0);
+    fixture
+}
+
+#[test]
+fn a_replica_with_a_batch_that_cannot_be_repaired_withdraws_and_fetches_it_again() {
+    // The base offset, the length, the leader epoch, the magic byte and the value.
+    for (byte, hole) in [(7, 3), (11, 3), (15, 2), (16, 3), (68, 3)] {
+        for elected in [1, 2] {
+            let fixture = started_with_flipped_bit(byte, elected);
+            scrub_for(&fixture, 500);
+            if elected == 1 {
+                assert_eq!(consume(&fixture, 2), Ok(vec![(2, 1)]), "byte {byte}");
+                assert_eq!(consume(&fixture, 3), Err(ErrorCode::KafkaStorageError), "byte {byte}");
+            }
+            scrub_for(&fixture, 20_000);
+            assert_eq!(settle(&fixture), (2, vec![2]), "byte {byte}");
+            offer(&fixture, hole);
+            assert_eq!(offsets(&fixture), (0, hole), "byte {byte}");
+        }
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_remove_a_corrupt_batch_reports_it_and_hands_over() {
+    let fixture = started_with_flipped_bit(68, 1);
+    fixture.disk.inject(FaultRule::always(Operation::Open, "damaged-", Fault::Io));
+    scrub_for(&fixture, 20_000);
+    assert_eq!((consume(&fixture, 3), reported_lag(&fixture)), (Err(ErrorCode::KafkaStorageError), 1));
+    assert_eq!(settle(&fixture), (2, vec![2]));
+    offer(&fixture, 2);
+    assert_eq!((offsets(&fixture), reported_lag(&fixture)), ((0, 2), 0));
 }

@@ -1,10 +1,15 @@
 //! The state of one producer: its epoch, its last batches and its transaction.
 
+use std::ops::Range;
+
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker};
 use chronik_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// The number of batches remembered per producer, which is the maximum that a client may have in flight.
 pub(crate) const BATCHES_MAX: usize = 5;
+
+/// The timestamp of a remembered batch that the log has lost.
+const LOST: i64 = i64::MIN;
 
 /// One producer as `DescribeProducers` shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +41,10 @@ pub(crate) struct BatchMetadata {
 impl BatchMetadata {
     pub(crate) fn first_offset(&self) -> i64 {
         self.last_offset.saturating_sub(i64::from(self.offset_delta))
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.timestamp == LOST
     }
 
     /// Sequence numbers wrap from 2147483647 to 0.
@@ -170,6 +179,24 @@ impl ProducerEntry {
         *self = merged;
     }
 
+    /// Records that the log lacks the batches in `gap`, so that their retries are not taken for duplicates. The last
+    /// sequence number stays, because another replica may have them.
+    pub(super) fn mark_lost(&mut self, gap: &Range<Offset>) {
+        let (start, end) = (gap.start.get(), gap.end.get());
+        // Any earlier batch may have been there too.
+        let oldest = self.batches().first().filter(|oldest| start < oldest.first_offset());
+        let mut kept_from = oldest.map(BatchMetadata::first_sequence);
+        for batch in self.batches.iter_mut().take(self.batch_count.into()) {
+            if start <= batch.last_offset && batch.first_offset() < end {
+                batch.timestamp = LOST;
+                kept_from = kept_from.max(Some(batch.last_sequence.saturating_add(1)));
+            }
+        }
+        if let Some(kept_from) = kept_from.filter(|_| 0 <= self.known_from) {
+            self.known_from = self.known_from.max(kept_from);
+        }
+    }
+
     /// Applies a data batch without validating it.
     pub(super) fn add_batch(&mut self, header: &BatchHeader, base_offset: i64) {
         self.set_epoch(header.producer_epoch.get());
@@ -178,7 +205,7 @@ impl ProducerEntry {
             last_sequence: header.last_sequence(),
             last_offset: base_offset.saturating_add(i64::from(header.last_offset_delta)),
             offset_delta: header.last_offset_delta,
-            timestamp: header.max_timestamp.get(),
+            timestamp: header.max_timestamp.get().max(LOST + 1),
         });
         self.last_timestamp = header.max_timestamp.get();
         self.is_possibly_hanging = false;

@@ -7,7 +7,7 @@
 //! | Batch | Producer state | Outcome |
 //! |---|---|---|
 //! | older epoch | any | `INVALID_PRODUCER_EPOCH` |
-//! | same epoch and sequence range as one of the last five | any | duplicate, unless it belongs to the next transaction (ADR 12) |
+//! | same epoch and sequence range as one of the last five | any | duplicate, unless it belongs to the next transaction (ADR 12) or is lost (ADR 75) |
 //! | same epoch, older than those five, and known to be in the log | any | duplicate without an offset, unless its transaction has ended |
 //! | newer epoch | any | sequence must be 0 |
 //! | any | none | any sequence is accepted |
@@ -77,7 +77,7 @@ impl ProducerState {
             let is_same = |batch: &&BatchMetadata| (batch.first_sequence(), batch.last_sequence) == range;
             let known = current.batches().iter().rfind(is_same);
             has_used_numbers = known.is_some_and(|known| current.is_of_ended_transaction(known, header));
-            if let Some(batch) = known.filter(|_| !has_used_numbers) {
+            if let Some(batch) = known.filter(|known| !has_used_numbers && !known.is_lost()) {
                 return Ok(Prepared::Duplicate(*batch));
             }
             if !has_used_numbers

@@ -49,8 +49,8 @@ fn an_older_identical_record_does_not_overwrite_a_valid_one() {
     node.disk.corrupt_reversibly(&segment(0, "log"), batch_bytes * 9 + 68, 1).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let theirs = bytes_of(&read_from(&other.log(), found[0].offset.get(), 1 << 20));
-    assert!(matches!(node.log().repair(&found[0], &theirs).unwrap(), Repair::Done { .. }));
-    assert!(!node.disk.has_reversible_corruption());
+    assert_eq!(node.log().repair(&found[0], &theirs).unwrap(), Repair::Mismatch);
+    node.disk.revert_corruption();
     assert_eq!(offsets(), before);
 }
 

@@ -159,6 +159,20 @@ fn transactions_keep_their_outcomes_if_a_zeroed_range_had_their_markers() {
 }
 
 #[test]
+fn transactions_keep_their_outcomes_if_a_marker_has_a_flipped_bit_and_is_not_repaired() {
+    for script in ["t[C]tA.", "t[A]tC.", "t|[A]tC", "t[C]|tA"] {
+        for at in [7, 11, 22, 69] {
+            let node = run(file_backed(small_segments()), "c");
+            let (base_offset, marker) = write(&node, script);
+            node.disk.corrupt(&segment(base_offset, "log"), marker.start + at, 0x20).unwrap();
+            scrub(&node);
+            assert_eq!(node.log().gaps().len(), 1, "{script}, byte {at}");
+            assert_eq!(consume(&run(node, "aKa").log()).unwrap(), committed(script), "{script}, byte {at}");
+        }
+    }
+}
+
+#[test]
 fn an_abort_outlives_its_marker_if_only_the_segment_is_shortened_or_deleted() {
     for script in ["t[A]|tC", "t|[A.]|tC", "t[A]"] {
         for is_running in [true, false] {

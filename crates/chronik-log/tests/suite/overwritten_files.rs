@@ -132,7 +132,7 @@ fn the_records_between_zeroed_ranges_are_kept() {
 }
 
 #[test]
-fn the_bytes_of_an_erased_range_stay_in_a_file_that_recovery_ignores() {
+fn the_bytes_of_a_corrupt_range_stay_in_a_file_that_recovery_ignores() {
     let mut running = Running::with_records(9);
     running.fill(position(2), position(3) + 900, 0);
     running.fill(position(6), position(6) + 900, 0);
@@ -172,14 +172,28 @@ fn zeroed_records_that_no_follower_has_fetched_become_a_gap() {
 }
 
 #[test]
-fn a_batch_with_a_flipped_bit_is_never_removed() {
-    for at in [0, 8, 11, 16, 900] {
-        let mut running = Running::with_records(4);
-        running.node.disk.corrupt(&segment(0, "log"), position(1) + at, 0x10).unwrap();
-        running.node.log().report_suspected_corruption(Offset(1));
-        running.run(10);
-        assert_eq!(running.first_segment().len_bytes().unwrap(), position(4));
+fn a_flipped_bit_that_is_not_repaired_costs_only_its_batch() {
+    // The base offset, the length, the magic byte, the last offset and a value.
+    let flips = [(0, 0x80), (7, 1), (7, 2), (7, 4), (8, 0x10), (11, 0x10), (16, 0x10), (26, 1), (900, 0x10)];
+    for (at, mask) in flips {
+        for offset in [0, 2, 6] {
+            let running = Running::with_records(7);
+            let position = position(u64::try_from(offset).unwrap()) + at;
+            running.node.disk.corrupt(&segment(0, "log"), position, mask).unwrap();
+            running.node.log().report_suspected_corruption(Offset(offset));
+            running.check_gaps(&[(offset, offset + 1)]);
+        }
     }
+}
+
+#[test]
+fn a_batch_with_a_wrong_leader_epoch_stays_and_its_segment_gets_a_hole() {
+    let mut running = Running::with_records(4);
+    running.node.disk.corrupt(&segment(0, "log"), position(1) + 15, 0x10).unwrap();
+    running.node.log().report_suspected_corruption(Offset(1));
+    running.run(3);
+    assert_eq!(running.node.log().hole(), Some(Offset::ZERO));
+    running.check_gaps(&[]);
 }
 
 #[test]

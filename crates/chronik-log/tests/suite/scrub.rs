@@ -210,11 +210,14 @@ fn corruption_reports_from_readers_are_checked_immediately() {
         })
     };
     assert!(matches!(read(first), Err(LogError::Corrupt { .. })));
-    assert_eq!(pass(&mut scrubber, &mut now_ms)[0].offset, Offset(first));
+    let found = pass(&mut scrubber, &mut now_ms);
+    assert_eq!(found[0].offset, Offset(first));
+    found[0].await_replicas(true);
     read(second).unwrap();
     node.log().report_suspected_corruption(Offset(second));
     let found = pass(&mut scrubber, &mut now_ms);
-    assert!(found.iter().any(|damage| damage.offset == Offset(second)));
+    found.iter().find(|damage| damage.offset == Offset(second)).unwrap().await_replicas(true);
+    assert!(matches!(read(second), Err(LogError::Corrupt { .. })), "known corruption is not served");
     // The corruption counts as new only once, however many readers report it.
     for _ in 0..5 {
         node.log().report_suspected_corruption(Offset(second));
@@ -243,7 +246,7 @@ fn a_batch_that_contains_the_log_start_offset_can_be_fetched_for_repair() {
     node.disk.corrupt_reversibly(&path, len * 2 + 70, 1).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let request = ReadRequest {
-        start_offset: found[0].fetch_offset(0),
+        start_offset: found[0].fetch_offset(),
         max_bytes: 1 << 20,
         at_least_one_batch: true,
         upper_bound_offset: Offset(i64::MAX),

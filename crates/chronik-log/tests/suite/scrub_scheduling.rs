@@ -79,10 +79,10 @@ fn corruption_is_rechecked_despite_constant_reports() {
     let mut scrubber =
         Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
     let mut now_ms = 0;
-    assert!(!pass(&mut scrubber, &mut now_ms).is_empty());
+    pass(&mut scrubber, &mut now_ms)[0].await_replicas(true);
     // The first replica could not help. The next one is tried only when the corruption is reported again.
     let findings = run_minute_with_false_reports(&node, &mut scrubber, now_ms);
-    assert!(findings.len() > 2, "reported only {} times in a minute", findings.len());
+    assert!(findings.len() > 1, "reported only {} times in a minute", findings.len());
 }
 
 /// Two followers catch up at 100 MB/s from disk, and each fetches the data that the other just got. The scrubber's

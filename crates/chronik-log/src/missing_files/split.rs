@@ -1,8 +1,7 @@
-//! Turns the erased ranges of a segment into gaps, if no [repair](Log::repair) has filled them.
+//! Turns the corrupt ranges of a segment into gaps, if no [repair](Log::repair) has filled them (ADR 15).
 //!
-//! A range is erased if it has zeros in the place of a batch header, or if it has a broken header and is larger than any
-//! batch. A few flipped bits never are. The valid batches after the range become a segment of their own, and the first
-//! segment ends before it, like one that was shortened. The invalid bytes are kept in files named `damaged-*`.
+//! The valid batches after a range become a segment of their own, and the first segment ends before it, like one that
+//! was shortened. The invalid bytes are kept in files named `damaged-*`.
 //!
 //! The range may have had transaction markers. So the pieces share the entries of the segment's transaction index, and
 //! each later piece gets a producer snapshot without the transactions that have ended in the range.
@@ -11,18 +10,15 @@ use std::io;
 use std::ops::Range;
 
 use chronik_disk::{DiskFile, OpenMode};
-use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use chronik_protocol::records::BatchHeader;
 use chronik_types::{Now, Offset};
 
 use crate::log::Writer;
 use crate::recovery::rebuild_producers;
-use crate::scan::{BatchWalker, FoundBatch};
+use crate::scan::BatchWalker;
 use crate::scrub::{Corruption, SegmentSnapshot};
 use crate::segment::Segment;
 use crate::{AbortedTransaction, Log, LogError, names};
-
-/// The size up to which a range without zeros may be a single batch, whatever `max.message.bytes` is now.
-const SINGLE_BATCH_BYTES: usize = 1 << 20;
 
 /// Consecutive valid batches.
 struct Piece {
@@ -38,77 +34,112 @@ struct Aborts {
     later: Option<Vec<AbortedTransaction>>,
 }
 
-/// Whether the file has only zeros in the place of a header.
-pub(super) fn is_zeroed(file: &dyn DiskFile, position: u64) -> bool {
-    let mut header = [1; BATCH_HEADER_BYTES];
-    file.read_at(&mut header, position).is_ok() && header == [0; BATCH_HEADER_BYTES]
+/// The outcome of a split.
+enum Split {
+    Done,
+    /// The log has changed since the corruption was found.
+    Outdated,
+    /// Only leader epochs differ from the log's. The records are intact, so they stay.
+    WrongEpoch,
 }
 
 struct DamagedSegment<'a> {
     file: &'a dyn DiskFile,
     snapshot: &'a SegmentSnapshot,
+    is_compacted: bool,
+    has_wrong_epoch: bool,
 }
 
 impl DamagedSegment<'_> {
-    fn walk_from(&self, position: u64) -> BatchWalker<'_> {
-        BatchWalker::batches(self.file, position, self.snapshot.size_bytes)
-    }
-
-    fn has(&self, header: &BatchHeader) -> bool {
-        self.snapshot.mismatch(header, None).is_none()
-    }
-
-    fn search_after(&self, position: u64) -> io::Result<Option<FoundBatch>> {
-        self.walk_from(position).search_after(position, |it| self.has(it))
-    }
-
-    fn is_erased_at(&self, start: u64, batch_bytes_max: usize) -> io::Result<bool> {
-        // The scrubber blames a valid batch that follows a compaction gap.
-        let start =
-            self.walk_from(start).next_valid(|it| self.has(it))?.map_or(start, |it| it.end_position());
-        let end = self.search_after(start)?.map_or(self.snapshot.size_bytes, |it| it.position);
-        let mut headers = BatchWalker::headers(self.file, start, end);
-        while let Ok(Some(_)) = headers.next_header() {}
-        let broken = headers.position();
-        // The zeros may begin within the header.
-        let has_zeros =
-            [broken, broken + BATCH_HEADER_BYTES as u64].into_iter().any(|at| is_zeroed(self.file, at));
-        Ok(broken < end && (has_zeros || (batch_bytes_max as u64) < end - start))
-    }
-
     /// All valid batches. The first piece begins the segment, and may be empty.
-    fn pieces(&self) -> io::Result<Vec<Piece>> {
-        let (mut pieces, mut next_offset) = (Vec::new(), self.snapshot.base_offset);
+    fn pieces(&mut self) -> io::Result<Vec<Piece>> {
+        let (mut pieces, snapshot) = (Vec::new(), self.snapshot);
+        let mut next_offset = snapshot.base_offset;
         let mut next = Some((next_offset, 0));
         while let Some((base_offset, start)) = next {
-            let mut walker = self.walk_from(start);
-            while let Some(found) = walker.next_valid(|it| self.has(it))? {
-                // A record's value may have passed for a batch.
-                if found.header.base_offset.get() < next_offset {
-                    return Err(io::Error::other("its remaining batches are out of order"));
-                }
-                next_offset = found.last_offset().saturating_add(1);
+            let mut walker = BatchWalker::batches(self.file, start, snapshot.size_bytes);
+            let (end, last_invalid) = self.walk_piece(&mut walker, &mut next_offset)?;
+            if start < end || pieces.is_empty() {
+                pieces.push(Piece { base_offset, bytes: start..end });
             }
-            pieces.push(Piece { base_offset, bytes: start..walker.position() });
             // The range had at least one offset.
             next_offset = next_offset.saturating_add(1);
-            next = self.search_after(walker.position())?.map(|it| (it.header.base_offset.get(), it.position));
+            let follows = |it: &BatchHeader| snapshot.has_offsets(it, next_offset);
+            let found = walker.search_after(last_invalid, follows)?;
+            next = found.map(|it| (it.header.base_offset.get(), it.position));
         }
         Ok(pieces)
+    }
+
+    /// Advances `next_offset` over consecutive valid batches. Returns their end position, and the position of the last
+    /// batch that is known to be invalid.
+    fn walk_piece(&mut self, walker: &mut BatchWalker<'_>, next_offset: &mut i64) -> io::Result<(u64, u64)> {
+        let snapshot = self.snapshot;
+        // The position of the previous batch and the offsets skipped before it, if there are any.
+        let mut after_gap: Option<(u64, Range<i64>)> = None;
+        while let Some(found) = walker.next_valid(|it| snapshot.has_offsets(it, snapshot.base_offset))? {
+            let base_offset = found.header.base_offset.get();
+            if base_offset < *next_offset {
+                // No checksum covers a base offset, so either of two overlapping batches may have the wrong one.
+                let Some((previous, skipped)) = after_gap else {
+                    return Ok((found.position, found.position));
+                };
+                let is_valid =
+                    !self.is_compacted && base_offset == *next_offset - (skipped.end - skipped.start);
+                *next_offset = skipped.start;
+                return Ok((previous, if is_valid { previous } else { found.position }));
+            }
+            self.has_wrong_epoch |= snapshot.mismatch(&found.header, None).is_some();
+            after_gap = (*next_offset < base_offset).then_some((found.position, *next_offset..base_offset));
+            *next_offset = found.last_offset().saturating_add(1);
+        }
+        Ok((walker.position(), walker.position()))
     }
 }
 
 impl Log {
-    /// Makes gaps of a segment's invalid batches if `damage` begins an erased range. Returns whether it has.
-    pub(crate) fn remove_erased(&self, now: Now, damage: &Corruption) -> bool {
-        let is_split = self.split_segment(damage).unwrap_or_else(|error| {
-            tracing::warn!(partition = %self.partition, %error, "cannot remove an erased range; will retry");
-            false
-        });
-        is_split && self.check_files(now)
+    /// Gives up the repair of a segment. Its invalid batches become gaps. If they cannot be removed, it gets a hole at
+    /// its start, so that it is still fetched again if another replica leads. Returns false if corrupt records may remain.
+    pub(crate) fn distrust(&self, now: Now, damage: &Corruption) -> bool {
+        match self.split_segment(damage) {
+            Ok(Split::Done) => self.check_files(now),
+            Ok(Split::Outdated) => false,
+            Ok(Split::WrongEpoch) => {
+                self.add_hole_before(damage);
+                true
+            }
+            Err(error) => {
+                tracing::error!(
+                    "Cannot remove the corrupt records of {} at offset {}; will retry: {error}. The rest of their \
+                     segment is not served meanwhile",
+                    self.partition,
+                    damage.offset,
+                );
+                self.add_hole_before(damage);
+                false
+            }
+        }
     }
 
-    fn split_segment(&self, damage: &Corruption) -> Result<bool, LogError> {
+    fn add_hole_before(&self, damage: &Corruption) {
+        let _segments_lock = self.segments_lock.lock();
+        if self.check_usable().is_err() || !self.is_unchanged(&damage.location) {
+            return;
+        }
+        let hole = damage.location.segment.max(self.log_start_offset().get());
+        let mut holes = self.holes.lock();
+        let Err(at) = holes.binary_search(&hole) else { return };
+        holes.insert(at, hole);
+        // Without the file, the next process finds the corruption again.
+        if let Err(error) = self.write_hole_file(&holes) {
+            tracing::debug!(partition = %self.partition, %error, "cannot update the hole file");
+        }
+        drop(holes);
+        self.await_repair();
+        self.notify_change();
+    }
+
+    fn split_segment(&self, damage: &Corruption) -> Result<Split, LogError> {
         let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
         let (location, path) = (damage.location, self.file_path(damage.location.segment, names::LOG));
@@ -117,26 +148,33 @@ impl Log {
             snapshot.filter(|it| it.base_offset == location.segment && self.is_unchanged(&location))
         };
         let failed = |source| LogError::io("split", &path, source);
-        let Some(before) = snapshot() else { return Ok(false) };
+        let Some(before) = snapshot() else { return Ok(Split::Outdated) };
         let file = self.open_complete(location.segment, OpenMode::ReadWrite).map_err(failed)?;
-        let batch_bytes_max = self.config().max_message_bytes.max(SINGLE_BATCH_BYTES);
-        let segment = DamagedSegment { file: &*file, snapshot: &before };
-        if !segment.is_erased_at(location.position, batch_bytes_max).map_err(failed)? {
-            return Ok(false);
+        let is_compacted = self.config().cleanup_policy.compact;
+        let scan = |snapshot: &SegmentSnapshot| {
+            let mut segment = DamagedSegment { file: &*file, snapshot, is_compacted, has_wrong_epoch: false };
+            segment.pieces().map(|pieces| (pieces, segment.has_wrong_epoch)).map_err(failed)
+        };
+        let (mut pieces, has_wrong_epoch) = scan(&before)?;
+        let valid_bytes = pieces.first().map_or(0, |first| first.bytes.end);
+        if valid_bytes == before.size_bytes {
+            return Ok(if has_wrong_epoch { Split::WrongEpoch } else { Split::Outdated });
         }
         if self
             .dir
             .disk
             .space(&self.dir.path)
-            .is_ok_and(|it| it.usable_bytes < before.size_bytes.saturating_sub(location.position))
+            .is_ok_and(|it| it.usable_bytes < before.size_bytes - valid_bytes)
         {
             return Err(failed(io::ErrorKind::StorageFull.into()));
         }
         let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
-        let Some(snapshot) = snapshot() else { return Ok(false) };
-        let pieces = DamagedSegment { file: &*file, snapshot: &snapshot }.pieces().map_err(failed)?;
-        let Some((first, later)) = pieces.split_first() else { return Ok(false) };
+        let Some(snapshot) = snapshot() else { return Ok(Split::Outdated) };
+        if snapshot.size_bytes != before.size_bytes {
+            pieces = scan(&snapshot)?.0;
+        }
+        let Some((first, later)) = pieces.split_first() else { return Ok(Split::Outdated) };
         let aborts = self.aborts_of(location.segment)?;
         let path_of = |piece: &Piece| self.file_path(piece.base_offset, names::LOG);
         let temporary = |piece: &Piece| names::with_suffix(&path_of(piece), names::TMP);
@@ -145,7 +183,7 @@ impl Log {
         {
             let kept = self.path().join(format!("damaged-{}-{}", location.segment, invalid.start));
             self.copy_range(Some(&*file), invalid, &kept)?;
-            tracing::warn!(path = %kept.display(), "kept the unreadable bytes of a segment; this file may be deleted");
+            tracing::warn!(path = %kept.display(), "kept the corrupt bytes of a segment; this file may be deleted");
         }
         self.sync_partition_dir()?;
         let copied =
@@ -166,7 +204,7 @@ impl Log {
         });
         self.publish_pieces(&mut writer, location.segment, &pieces, &aborts)
             .inspect_err(|error| self.dir.take_offline(error))?;
-        Ok(true)
+        Ok(Split::Done)
     }
 
     fn aborts_of(&self, base_offset: i64) -> Result<Aborts, LogError> {
@@ -215,7 +253,7 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces a segment with its pieces. Each includes the erased range after it, so that its file counts as shortened.
+    /// Replaces a segment with its pieces. Each includes the corrupt range after it, so that its file counts as shortened.
     fn publish_pieces(
         &self,
         writer: &mut Writer,
