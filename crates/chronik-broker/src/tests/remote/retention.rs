@@ -1,6 +1,6 @@
 //! Total retention, `DeleteRecords`, and turning tiering off.
 
-use chronik_metadata::{ConfigResource, SetConfig};
+use chronik_metadata::{Command, CommitRemote, ConfigResource, SetConfig, SetLogStart};
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use chronik_types::ErrorCode;
@@ -85,6 +85,27 @@ fn records_deleted_before_tiering_stay_deleted() {
     assert_eq!(setup.list_offset(-2), Ok((2, 0)));
     setup.pass(1_000);
     assert_eq!((setup.head().is_tiered, setup.list_offset(-2)), (true, Ok((2, 0))));
+}
+
+/// The leader has proposed each while tiering was off, and it is committed after tiering is on again.
+#[test]
+fn delayed_end_of_tiering_deletes_no_evicted_record() {
+    for abandons in [false, true] {
+        let setup = evicted();
+        let (leader, head) = (setup.fixture.partition(TOPIC, 0), setup.head());
+        let (partition, leader_epoch) = (leader.key().into(), leader.leader_epoch().get());
+        let command: Command = if abandons {
+            let (generation, version) = (head.generation, head.version + 1);
+            CommitRemote { partition, leader_epoch, generation, version, start_offset: 0, contents: None }
+                .into()
+        } else {
+            SetLogStart { partition, leader_epoch, is_tiered: false, ..SetLogStart::default() }.into()
+        };
+        apply(&setup.fixture, vec![command]);
+        setup.pass(10_000);
+        assert_eq!((setup.head().start_offset, setup.head().end_offset()), (0, 8), "abandons: {abandons}");
+        assert_eq!(setup.consume(0), (0..8).collect::<Vec<_>>());
+    }
 }
 
 #[test]
