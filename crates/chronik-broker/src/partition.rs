@@ -52,7 +52,6 @@ use crate::stats::TrafficCounters;
 pub(crate) use follower::{Applied, LeaderResponse, position_in};
 pub(crate) use holes::PASS_HOLE;
 pub(crate) use isr_batcher::IsrBatcher;
-pub(crate) use mirror::MirrorReset;
 pub(crate) use remote::{AdoptionError, remote_bounds};
 pub(crate) use replication::LeaderContext;
 pub(crate) use role::RoleChangeError;

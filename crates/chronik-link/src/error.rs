@@ -127,6 +127,8 @@ pub enum LinkError {
     Superseded(String),
     #[error("the promotion of '{0}' was interrupted by another one, or has stalled; repeat it")]
     Interrupted(String),
+    #[error("the link has just begun to copy records of '{0}' again; repeat the promotion")]
+    CopiedAgain(String),
     #[error("'{0}' has new partitions at the source")]
     NewPartitions(String),
     #[error("the end of {}-{} at the source is unknown: {cause}", .partition.0, .partition.1)]

@@ -1,6 +1,7 @@
-//! The leader of a mirror, to which only its link appends.
+//! A replica of a mirror, which only its link changes.
 //!
-//! The source's batches get this leader's epoch, so the followers replicate a mirror like any other partition.
+//! The source's batches get the leader's epoch, so the followers replicate them like any others. A reset comes from the
+//! metadata instead, and each replica makes it itself (ADR 105).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,7 @@ use bytes::BytesMut;
 use chronik_coordinator::Producer;
 use chronik_link::epochs;
 use chronik_log::{AppendError, AppendOrigin, AppendResults, EpochEndOffset, LogError, TransactionNumber};
-use chronik_metadata::{MetadataImage, MirrorImage, MirrorState};
+use chronik_metadata::{MetadataImage, MirrorImage, MirrorReset, MirrorState};
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, patch_append};
 use chronik_types::{LeaderEpoch, Now, Offset};
 use parking_lot::Mutex;
@@ -17,20 +18,12 @@ use parking_lot::Mutex;
 use super::replicas::deposed;
 use super::{Change, Check, Partition, Queued, marker_batch};
 
-/// A change of a mirror's log that its followers only notice in a new leader epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MirrorReset {
-    TruncateTo(Offset),
-    /// Empties the log.
-    StartAt(Offset),
-}
-
 #[derive(Default)]
 pub(super) struct MirrorFlags {
     /// Whether the topic was a mirror and not promoted when this broker last became the leader.
     is_mirror: AtomicBool,
-    /// A reset, and the leader epoch at whose beginning it is to be made.
-    reset: Mutex<Option<(LeaderEpoch, MirrorReset)>>,
+    /// A reset that the metadata's format cannot store.
+    planned_reset: Mutex<Option<MirrorReset>>,
 }
 
 impl Partition {
@@ -75,24 +68,45 @@ impl Partition {
         epochs::last_copied(client.get(), current, promoted).map(|last| LeaderEpoch(last.min(current)))
     }
 
-    /// Plans a reset, in case that this broker leads in `epoch`.
-    pub(crate) fn plan_mirror_reset(&self, epoch: LeaderEpoch, reset: MirrorReset) {
-        *self.mirror.reset.lock() = Some((epoch, reset));
+    /// Before format 17, plans a reset that only this broker makes, in case that it leads in the reset's epoch.
+    pub(crate) fn plan_mirror_reset(&self, reset: MirrorReset) {
+        *self.mirror.planned_reset.lock() = Some(reset);
     }
 
-    /// Makes the planned reset of a new leader epoch.
-    pub(super) fn apply_mirror_reset(&self, now: Now, epoch: LeaderEpoch) -> Result<(), LogError> {
-        let planned = self.mirror.reset.lock().take();
-        // A promotion may have begun that epoch instead.
-        let image = self.services.metadata.image();
-        let is_mirror = || self.read_only_mirror(&image).is_some();
-        match planned.filter(|(planned_for, _)| *planned_for == epoch && is_mirror()) {
-            None => return Ok(()),
-            Some((_, MirrorReset::TruncateTo(offset))) => self.log.truncate_to(now, offset).map(drop)?,
-            Some((_, MirrorReset::StartAt(offset))) => self.log.truncate_fully_and_start_at(now, offset)?,
+    /// Makes the resets that the log has missed, before this replica leads, follows or reports it in a new leader epoch.
+    ///
+    /// Nothing is set aside: the source has these records or has deleted them, or an operator has given them up.
+    pub(super) fn apply_mirror_reset(&self, now: Now, image: &MetadataImage) -> Result<(), LogError> {
+        let missed = image
+            .mirror_resets(self.key())
+            .and_then(|resets| resets.missed_by(self.log.latest_epoch(), self.log.log_end_offset()))
+            // Records that this replica has adopted since stay, whatever their epoch.
+            .filter(|reset| self.leader_epoch().get() < reset.leader_epoch);
+        let Some(reset) = missed.or_else(|| self.take_planned_reset(image)) else { return Ok(()) };
+        let offset = Offset(reset.offset);
+        tracing::info!(
+            "Resetting {}-{} to {} at offset {offset}, as its link has decided in leader epoch {}",
+            self.topic,
+            self.index,
+            if reset.empties { "start" } else { "end" },
+            reset.leader_epoch,
+        );
+        if reset.empties {
+            self.log.truncate_fully_and_start_at(now, offset)?;
+        } else {
+            self.log.truncate_to(now, offset)?;
         }
         self.set_follower_high_watermark(self.log.high_watermark());
         Ok(())
+    }
+
+    /// The planned reset, unless an election or a promotion has begun its epoch instead.
+    fn take_planned_reset(&self, image: &MetadataImage) -> Option<MirrorReset> {
+        let planned = self.mirror.planned_reset.lock().take()?;
+        let state = self.state_in(image)?;
+        let leads =
+            state.leader == Some(self.services.node_id) && state.leader_epoch.get() == planned.leader_epoch;
+        (leads && self.read_only_mirror(image).is_some()).then_some(planned)
     }
 
     /// Makes a new leader read-only if its topic is a mirror. If it is promoted, ends what the source's producers have

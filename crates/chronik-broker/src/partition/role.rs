@@ -82,7 +82,7 @@ impl Partition {
         });
         let is_postponed = matches!(outcome, Err(RoleChangeError::Postponed));
         self.is_role_change_postponed.store(is_postponed, Ordering::Release);
-        if is_postponed {
+        if outcome.is_err() {
             self.resign_if_deposed(&mut completions);
         }
         if self.role_change_failed.load(Ordering::Acquire) {
@@ -144,7 +144,7 @@ impl Partition {
         leader_context: &LeaderContext<'_>,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
-        let node = self.services.node_id;
+        let (node, image) = (self.services.node_id, leader_context.image);
         self.is_replicated.store(state.replicas.len() > 1, Ordering::Release);
         if self.leaves_isr(leader_context.is_registered && state.isr.contains(&node)) {
             completions.wake = Wake::Consumers;
@@ -155,7 +155,9 @@ impl Partition {
             }
             // An earlier incarnation was elected. The cluster decides at registration whether this one still has its
             // records. Until then it must write nothing in that epoch, not even the epoch's start offset.
-            Some(leader) if leader == node => self.follow(None, state.leader_epoch, false, completions),
+            Some(leader) if leader == node => {
+                self.follow(now, image, None, state.leader_epoch, false, completions)
+            }
             leader => {
                 // While the replica is in the ISR or ELR, the cluster relies on it: this process has not reported any
                 // loss yet.
@@ -165,7 +167,7 @@ impl Partition {
                 let is_initial_sync = !is_counted_on && is_empty || state.is_copying(node);
                 self.initial_sync.begin_if(is_initial_sync);
                 let may_truncate = leader_context.is_registered && !is_counted_on;
-                self.follow(leader, state.leader_epoch, may_truncate, completions)
+                self.follow(now, image, leader, state.leader_epoch, may_truncate, completions)
             }
         }
     }
@@ -204,10 +206,10 @@ impl Partition {
         if self.is_syncing_fetched() || is_open && !self.log.wait_for_writer(self.role_change_wait()) {
             return Err(RoleChangeError::Postponed);
         }
-        self.apply_mirror_reset(now, state.leader_epoch)?;
+        self.apply_mirror_reset(now, leader_context.image)?;
         if self.begin_adoption_if_behind(leader_context.image, state.leader_epoch) {
             drop(appending);
-            return self.follow(None, state.leader_epoch, false, completions);
+            return self.follow(now, leader_context.image, None, state.leader_epoch, false, completions);
         }
         let head = leader_context.image.remote_head(self.key());
         self.log.guard_gaps(Offset(head.map_or(0, |head| head.start_offset)));
@@ -279,6 +281,8 @@ impl Partition {
     /// Becomes a follower of `leader`, or of no broker, and fails the requests that waited for this broker as leader.
     fn follow(
         &self,
+        now: Now,
+        image: &MetadataImage,
         leader: Option<NodeId>,
         leader_epoch: LeaderEpoch,
         may_truncate: bool,
@@ -292,6 +296,7 @@ impl Partition {
         if leader_epoch < self.leader_epoch() {
             return Ok(());
         }
+        self.apply_mirror_reset(now, image)?;
         self.await_unsynced_records(completions);
         self.may_truncate.store(may_truncate, Ordering::Release);
         if self.leader_epoch() < leader_epoch {

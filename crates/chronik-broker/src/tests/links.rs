@@ -1,6 +1,7 @@
 //! The requests for links.
 
 mod copying;
+mod resets;
 
 use chronik_metadata::{Command, LinkImage, LinkSettings, PARITY_FORMAT, SetFormatVersion, SetLink};
 use chronik_protocol::messages::alter_link_request::LinkSetting;

@@ -7,16 +7,18 @@ use chronik_link::batches::first_header;
 use chronik_link::fetch_session::{PROBE_VERSIONS, probe};
 use chronik_link::recovery::{Remedy, Suspect, remedy};
 use chronik_link::{Address, LinkError, StopReason, legacy};
-use chronik_metadata::{BeginLeaderEpoch, Command, MetadataImage, RemoteHead, RestoreHead};
+use chronik_metadata::{
+    BeginLeaderEpoch, Command, GUARANTEE_FORMAT, MetadataImage, MirrorReset, RemoteHead, ResetMirror,
+    RestoreHead,
+};
 use chronik_protocol::messages::FetchResponse;
 use chronik_protocol::records::BatchHeader;
-use chronik_types::{LeaderEpoch, Offset};
+use chronik_types::Offset;
 
 use super::local::{local_header, mirror_log};
 use super::state::Sent;
 use crate::link::source::Position;
 use crate::link::{Links, Session};
-use crate::partition::MirrorReset;
 
 impl Links {
     /// Looks up the source's offsets of some partitions, and resets or stops them.
@@ -106,6 +108,9 @@ impl Links {
             );
             offset
         };
+        let leader_epoch = sent.fetch.epoch.get().saturating_add(1);
+        let start_at = |offset: Offset| MirrorReset { leader_epoch, offset: offset.get(), empties: true };
+        let truncate_to = |offset| MirrorReset { empties: false, ..start_at(offset) };
         let reset = match remedy {
             Ok(Remedy::Continue | Remedy::Retry) | Err(_) => return Ok(Vec::new()),
             Ok(Remedy::Stop(reason)) => return Err(reason),
@@ -115,20 +120,18 @@ impl Links {
                         "The source has deleted offsets {end} to {start} of {name} before they were copied"
                     );
                 }
-                MirrorReset::StartAt(start)
+                start_at(start)
             }
             Ok(Remedy::CopyAgain(start)) if suspect == Suspect::MissedTombstones => {
                 tracing::warn!(
                     "Copying {name} again from its start: it was not copied for longer than delete.retention.ms"
                 );
-                MirrorReset::StartAt(start)
+                start_at(start)
             }
-            Ok(Remedy::CopyAgain(start)) if suspect == Suspect::LostRecords => {
-                MirrorReset::StartAt(repaired(start))
-            }
-            Ok(Remedy::CopyAgainFrom(offset)) => MirrorReset::TruncateTo(repaired(offset)),
-            Ok(Remedy::CopyAgain(start)) => MirrorReset::StartAt(allowed(start)),
-            Ok(Remedy::Truncate(search)) => MirrorReset::TruncateTo(allowed(search.common_end())),
+            Ok(Remedy::CopyAgain(start)) if suspect == Suspect::LostRecords => start_at(repaired(start)),
+            Ok(Remedy::CopyAgainFrom(offset)) => truncate_to(repaired(offset)),
+            Ok(Remedy::CopyAgain(start)) => start_at(allowed(start)),
+            Ok(Remedy::Truncate(search)) => truncate_to(allowed(search.common_end())),
         };
         plan_reset(&self.image(), sent, reset)
     }
@@ -152,14 +155,12 @@ pub(super) async fn source_header(
     converted.error.map_or_else(|| first_header(&converted.batches), Err)
 }
 
-/// Plans a reset for the partition's next leader epoch, and returns the commands that begin it.
+/// Returns the commands that commit a reset. Before format 17, they only begin its epoch, and the followers learn of it
+/// from this leader.
 fn plan_reset(image: &MetadataImage, sent: &Sent, reset: MirrorReset) -> Result<Vec<Command>, StopReason> {
-    let (key, log, epoch) =
-        (sent.partition.key(), sent.partition.log(), LeaderEpoch(sent.fetch.epoch.get().saturating_add(1)));
-    let (MirrorReset::StartAt(offset) | MirrorReset::TruncateTo(offset)) = reset;
-    let mut commands = vec![BeginLeaderEpoch { partition: key.into(), leader_epoch: epoch.get() }.into()];
+    let (key, log, mut commands) = (sent.partition.key(), sent.partition.log(), Vec::new());
     // Uploaded offsets are final, so the partition's objects are abandoned.
-    if let Some(head) = image.remote_head(key).filter(|head| offset.get() < head.end_offset()) {
+    if let Some(head) = image.remote_head(key).filter(|head| reset.offset < head.end_offset()) {
         if log.retained_start_offset() < log.log_start_offset() {
             return Err(StopReason::Tiered { partition: key.index.get() });
         }
@@ -168,12 +169,17 @@ fn plan_reset(image: &MetadataImage, sent: &Sent, reset: MirrorReset) -> Result<
             // An upload that is in flight may still commit the next version.
             version: head.version + 2,
             cleared_version: head.version + 2,
-            start_offset: head.start_offset.min(offset.get()),
+            start_offset: head.start_offset.min(reset.offset),
             is_tiered: head.is_tiered,
             ..RemoteHead::default()
         };
         commands.push(RestoreHead { partition: key.into(), head }.into());
     }
-    sent.partition.plan_mirror_reset(epoch, reset);
+    if GUARANTEE_FORMAT <= image.format_version() {
+        commands.push(ResetMirror { partition: key.into(), reset }.into());
+    } else {
+        sent.partition.plan_mirror_reset(reset);
+        commands.push(BeginLeaderEpoch { partition: key.into(), leader_epoch: reset.leader_epoch }.into());
+    }
     Ok(commands)
 }

@@ -65,25 +65,28 @@ impl Driver<'_> {
 
     /// Proposes the batch that promotes the mirrors. Their leader epochs become higher than the source's, so that
     /// clients that have seen those accept this cluster's metadata.
-    pub(super) async fn commit(&self, source: Option<(&View, &Offsets)>) -> Result<(), LinkError> {
+    ///
+    /// `source` has the last poll's results, and the image from before it. A later reset may have removed records.
+    pub(super) async fn commit(
+        &self,
+        source: Option<(&View, &Offsets, &MetadataImage)>,
+    ) -> Result<(), LinkError> {
         let plan = |image: &MetadataImage| {
             self.check_awaited("the promotion")?;
             let mut commands: Vec<Command> = Vec::new();
             for mut mirror in self.mirrors(image)? {
                 let Some(topic) = image.topic(&mirror.topic) else { continue };
                 for (index, state) in topic.partitions() {
-                    let at_source = source.and_then(|(view, _)| view.leader(&topic.name, index.get()));
+                    let key = PartitionKey { topic_id: topic.id, index };
+                    let at_source = source.and_then(|(view, ..)| view.leader(&topic.name, index.get()));
                     let leader_epoch =
                         epochs::promoted(state.leader_epoch.get(), at_source.map(|(_, epoch)| epoch));
-                    commands.push(
-                        BeginLeaderEpoch {
-                            partition: PartitionKey { topic_id: topic.id, index }.into(),
-                            leader_epoch,
-                        }
-                        .into(),
-                    );
+                    commands.push(BeginLeaderEpoch { partition: key.into(), leader_epoch }.into());
                     mirror.promoted_epochs.push(leader_epoch);
-                    if let Some((_, ends)) = source {
+                    if let Some((_, ends, polled)) = source {
+                        if polled.mirror_resets(key) != image.mirror_resets(key) {
+                            return Err(LinkError::CopiedAgain(mirror.topic));
+                        }
                         let end = ends.get(&(Arc::clone(&topic.name), index.get()));
                         mirror
                             .promoted_offsets

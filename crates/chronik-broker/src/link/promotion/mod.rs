@@ -265,11 +265,12 @@ impl Driver<'_> {
             let cause = copied.warnings.into_iter().next().unwrap_or_default();
             return Err(Temporary(LinkError::OffsetsNotCopied(cause)));
         }
+        let before_poll = self.links.image();
         let (view, poll) = self.poll().await?;
         state
             .confirm(self.links.now().monotonic, &copied.partitions, &poll)
             .map_err(|it| Temporary(it.into()))?;
-        self.commit(Some((&view, &poll.ends))).await.map_err(Permanent)?;
+        self.commit(Some((&view, &poll.ends, &before_poll))).await.map_err(Permanent)?;
         Ok(copied.warnings)
     }
 }

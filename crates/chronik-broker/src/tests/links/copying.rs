@@ -7,21 +7,25 @@ use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use bytes::{Bytes, BytesMut};
 use chronik_config::Settings;
 use chronik_metadata::{
-    AssignPartition, BeginLeaderEpoch, CreateTopic, FORMAT_VERSION_MAX, LinkImage, MirrorImage, MirrorState,
-    SetFormatVersion, SetLink, SetMirror, SetPartitionLeader, UpdateIsr,
+    AssignPartition, BeginLeaderEpoch, CreateTopic, FORMAT_VERSION_MAX, GUARANTEE_FORMAT, LinkImage,
+    MirrorImage, MirrorState, SetFormatVersion, SetLink, SetMirror, SetPartitionLeader, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::api_versions_response::ApiVersion;
 use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use chronik_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
 use chronik_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use chronik_protocol::messages::{
     AlterLinkRequestV1, ApiVersionsResponse, DescribeAclsResponse, DescribeClientQuotasResponse,
-    FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse, Message, MetadataResponse,
+    FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse, ListOffsetsResponse, Message,
+    MetadataResponse,
 };
 use chronik_protocol::records::patch_append;
-use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use crate::config::BrokerConfig;
@@ -39,6 +43,8 @@ const VERSION: i16 = 12;
 /// Stands for one MiB of the default limits.
 const UNIT_BYTES: i32 = 16 << 10;
 const ROUND_TRIP_MS: u64 = 30;
+/// The start and end offset with which the source responds to a lookup.
+const SOURCE_OFFSET: i64 = 1_000;
 
 /// A source whose brokers lead the partitions in turn, and hold fetches until a test responds.
 #[derive(Default)]
@@ -92,6 +98,12 @@ impl SourceClient for MockSource {
         match i16::from_be_bytes(*frame[FRAME_LENGTH_BYTES..].first_chunk().unwrap()) {
             FetchRequest::API_KEY => self.fetches.lock().push((decode_fetch(&frame), done)),
             MetadataResponse::API_KEY => respond(done, &self.metadata(), VERSION),
+            ListOffsetsResponse::API_KEY => {
+                let partitions =
+                    vec![ListOffsetsPartitionResponse { offset: SOURCE_OFFSET, ..Default::default() }];
+                let topics = vec![ListOffsetsTopicResponse { name: TOPIC.to_owned(), partitions }];
+                respond(done, &ListOffsetsResponse { topics, ..Default::default() }, 4);
+            }
             DescribeAclsResponse::API_KEY => {
                 let mut response = DescribeAclsResponse::default();
                 response.resources.resize_with(1, Default::default);
@@ -122,6 +134,7 @@ impl SourceClient for MockSource {
                 let api_keys = [
                     (FetchRequest::API_KEY, VERSION),
                     (MetadataResponse::API_KEY, VERSION),
+                    (ListOffsetsResponse::API_KEY, 4),
                     (DescribeAclsResponse::API_KEY, 1),
                     (DescribeClientQuotasResponse::API_KEY, 1),
                 ]
@@ -146,6 +159,10 @@ struct Setup {
 
 impl Setup {
     fn new(broker_count: i32, partition_count: i32) -> Self {
+        Self::in_format(FORMAT_VERSION_MAX, broker_count, partition_count)
+    }
+
+    fn in_format(format: u32, broker_count: i32, partition_count: i32) -> Self {
         let fixture = Fixture::with_config(BrokerConfig {
             settings: Settings {
                 replica_fetch_max_bytes: UNIT_BYTES,
@@ -167,7 +184,7 @@ impl Setup {
         };
         let (sources, source_cluster_id) = (vec!["source:1".to_owned()], "source".to_owned());
         let link = LinkImage { name, revision: 1, sources, source_cluster_id, ..Default::default() };
-        apply(&fixture, vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()]);
+        apply(&fixture, vec![SetFormatVersion::new(format).into()]);
         apply(&fixture, vec![SetLink { link, ..Default::default() }.into()]);
         let mut commands = vec![CreateTopic::new(TOPIC, id, partition_count, 1).into()];
         for index in (0..partition_count).map(PartitionIndex) {
@@ -307,6 +324,24 @@ fn job_that_runs_after_the_promotion_appends_nothing() {
     apply(&setup.fixture, vec![epoch.into(), SetMirror { mirror, removes: false }.into()]);
     pool.take().pop().unwrap()();
     assert_eq!((setup.end(0), partition.is_mirror()), (0, false));
+}
+
+#[test]
+fn skip_to_the_start_of_the_source_is_committed_if_the_format_allows_it() {
+    for format in [GUARANTEE_FORMAT - 1, GUARANTEE_FORMAT] {
+        let setup = Setup::in_format(format, 1, 1);
+        setup.round_trip(1);
+        let (_, done) = setup.source.fetches.lock().pop().unwrap();
+        let partitions =
+            vec![PartitionData { error_code: ErrorCode::OffsetOutOfRange.code(), ..Default::default() }];
+        let topic = FetchableTopicResponse { topic: TOPIC.to_owned(), partitions, ..Default::default() };
+        respond(done, &FetchResponse { responses: vec![topic], ..Default::default() }, VERSION);
+        setup.pass(0);
+        let partition = setup.fixture.partition(TOPIC, 0);
+        assert_eq!((partition.log().log_start_offset().get(), setup.end(0)), (SOURCE_OFFSET, SOURCE_OFFSET));
+        let is_committed = setup.fixture.image().mirror_resets(partition.key()).is_some();
+        assert_eq!(is_committed, format == GUARANTEE_FORMAT);
+    }
 }
 
 #[test]
