@@ -12,7 +12,7 @@ from pathlib import Path
 
 # Layers, lowest first. Members of the same layer must not use each other.
 CRATES = [
-    ["regex", "features"],
+    ["regex", "features", "history"],
     ["types", "disk", "executor", "protocol-gen", "build-info", "protobuf-build", "gssapi", "schema"],
     ["protocol", "assignment", "security", "replication", "share", "registry"],
     ["metadata", "tls", "config"],

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.suite("scripts"), pytest.mark.default, pytest.mark.no_
 # Matches comments and character literals too, so that a quote inside one does not start a string.
 TOKEN = re.compile(r"""//[^\n]*|'(?:[^'\\]|\\.)'|"((?:[^"\\]|\\.)*)\"""", re.DOTALL)
 LINE_CONTINUATION = re.compile(r"\\\n\s*")
-NOT_SHIPPED = re.compile(r"/tests/|/tests\.rs$|/chronik-sim/")
+NOT_SHIPPED = re.compile(r"/tests/|/tests\.rs$|/chronik-(sim|history)/")
 FRAGMENTS = {name: text for name, text in vars(log_messages).items() if name.isupper()}
 
 
