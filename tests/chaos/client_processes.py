@@ -19,6 +19,8 @@ from run_checker import JAVA, JAVA_TOPIC, PARTITIONS, PRODUCERS, READER, TOPIC
 OTHERS_SHARE, OTHERS_RATE_MAX = 0.1, 150
 # Within this time, all producers have given up and the consumer has reached the end of the log.
 EXIT_TIMEOUT_S = 150
+# The fewest records that a final read gets in a second.
+SCAN_RATE_MIN = 10_000
 # The time that clients need to start.
 START_S = 3.0
 # A thread that waits this long for the same lock, without a timeout, is considered deadlocked.
@@ -152,6 +154,13 @@ def start(libs: Path, bootstrap: str, records_per_second: int, directory: Path) 
     ]
     commands[JAVA] = java_command(libs, bootstrap, other_rate, directory)
     return {name: Client(name, command, directory) for name, command in commands.items()}
+
+
+def scan(name: str, bootstrap: str, record_count: int, directory: Path) -> None:
+    """Read all records with a new consumer."""
+    program = Path(__file__).with_name("scanner_confluent.py")
+    command = [sys.executable, str(program), name, str(directory), bootstrap, f"{TOPIC},{JAVA_TOPIC}", str(PARTITIONS)]
+    subprocess.run(command, timeout=EXIT_TIMEOUT_S + record_count / SCAN_RATE_MIN, check=True)
 
 
 class AckCounter:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from network import Link, Network
-from partition_checker import HEADER_BYTES, batches, values
+from replica_checker import HEADER_BYTES, batches, values
 from small_disk import SmallDisk
 
 import wire

@@ -50,22 +50,9 @@ def number_of(value_code: int) -> int:
     return value_code & ((1 << NUMBER_BITS) - 1)
 
 
-def letter_of(value_code: int) -> str:
-    """Return the producer's letter in a code."""
-    return chr(value_code >> NUMBER_BITS) if value_code >> NUMBER_BITS else ""
-
-
-def decode(value_code: int) -> str:
-    """Return the value that a code stands for."""
-    if value_code == NO_CODE:
-        return "an unknown value"
-    letter = letter_of(value_code)
-    return f"{letter}:{number_of(value_code)}" if letter else f"{number_of(value_code)}"
-
-
-def consumer_name(topic: str) -> str:
-    """Return the name of the consumer's journal for a topic."""
-    return f"reader-of-{topic}"
+def consumer_name(topic: str, consumer: str = "reader") -> str:
+    """Return the name of a consumer's journal for a topic."""
+    return f"{consumer}-of-{topic}"
 
 
 def path(directory: Path, name: str, partition: int) -> Path:

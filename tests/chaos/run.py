@@ -1,14 +1,15 @@
 """Injects faults into a three-node cluster under load from real clients, and then checks every replica's data.
 
     run.py --binary target/release/chronik-server --libs .cache/kafka/libs
+           [--checker target/release/chronik-history]
            [--faults 44] [--records 0] [--records-per-second 4000] [--seed N] [--only PART-OF-A-FAULT-NAME] [--long]
     run.py --check DIRECTORY
 
 Idempotent producers with acks=all write continuously: librdkafka, kafka-python and Kafka's VerifiableProducer. A
 consumer reads their records. Faults are injected one at a time, and the cluster must recover fully after each. The run
-continues until it has reached both `--faults` faults and `--records` acknowledged records. It then stops all nodes, and
-compares the replicas with each other and with the acknowledgements. SIGTERM ends the faults early, and the data is
-still checked.
+continues until it has reached both `--faults` faults and `--records` acknowledged records. New consumers then read
+everything, with each node as leader in turn. Finally, it stops all nodes, compares the replicas with each other, and
+checks the clients' history. SIGTERM ends the faults early, and the data is still checked.
 
 Each node runs in its own network namespace, and one has its own tmpfs. Both need privileges, so start this program
 through `tests/lib/as-namespace-root`; `--unprivileged` omits the network and disk faults instead. With KEEP_CLUSTERS=1,
@@ -23,6 +24,7 @@ import itertools
 import random
 import re
 import signal
+import subprocess
 import sys
 import threading
 import time
@@ -31,6 +33,7 @@ from pathlib import Path
 
 import client_processes
 import faults
+import leaders
 import membership_faults
 import run_checker
 from host_cluster import NODE_IDS, RAFT_PORT, HostCluster, HostNode
@@ -57,6 +60,7 @@ RECOVERY_TIMEOUT_S = 180.0
 CALM_S = 0.5
 # Consumer deadlocks are rare. More than this many indicate another problem.
 DEADLOCKS_MAX = 5
+VIOLATIONS_SHOWN = 20
 
 
 def spare_node(binary: Path, cluster: Cluster, network: Network | None) -> Node:
@@ -225,8 +229,16 @@ class Run:
         """Whether the run has reached the requested numbers of faults and records."""
         return len(self.history.faults) >= self.options.faults and self.acks.count() >= self.options.records
 
+    def read_everything(self) -> None:
+        """Read all records from each node in turn."""
+        for node in self.cluster.nodes:
+            leaders.move_all(self.cluster.nodes, [TOPIC, JAVA_TOPIC], PARTITIONS, node, RECOVERY_TIMEOUT_S)
+            name, began_ms = f"final-{node.node_id}", int(time.monotonic() * 1000)
+            client_processes.scan(name, node.bootstrap, self.acks.count(), self.directory)
+            self.history.scans[name] = began_ms
+
     def shut_down(self, running: dict[str, client_processes.Client]) -> None:
-        """Stop the producers, and once all replicas are in sync, stop the consumer and the nodes gracefully."""
+        """Stop the clients once all replicas are in sync, read everything, and stop the nodes gracefully."""
         ended = [name for name, client in running.items() if client.process.poll() is not None]
         client_processes.stop(client for name, client in running.items() if name != READER)
         self.await_recovery()
@@ -236,6 +248,7 @@ class Run:
                 break
             except client_processes.DeadlockError:
                 self.replace_consumer(running)
+        self.read_everything()
         self.cluster.stop()
         if ended:
             raise AssertionError(f"clients exited early: {ended}")
@@ -254,9 +267,10 @@ class Run:
             try:
                 # A JVM that is stopped during startup does not print its final counts.
                 eventually("the Java producer writes", lambda: self.acks.count() and self.acks.java_count > 0)
-                self.inject_faults(running)
+                with leaders.watch(self.cluster.nodes, [TOPIC, JAVA_TOPIC], self.history.leaders):
+                    self.inject_faults(running)
                 self.shut_down(running)
-            except (AssertionError, OSError, RuntimeError) as error:
+            except (AssertionError, OSError, RuntimeError, subprocess.SubprocessError) as error:
                 passed = False
                 print(f"# {len(self.history.faults) + 1:4} failed: {error}", flush=True)
         finally:
@@ -268,17 +282,17 @@ class Run:
         if self.network and self.network.relay_counters:
             print(f"# relays: {'; '.join(self.network.relay_counters)}")
             print(f"# {self.network.checksum_errors()} segments were dropped for their checksums")
-        passed = check_directory(self.directory, self.history) and passed
+        passed = check_directory(self.directory, self.history, self.options.checker) and passed
         if not self.is_complete():
             print("# the run ended before it reached the requested faults and records", flush=True)
             passed = False
         return passed
 
 
-def check_directory(directory: Path, history: run_checker.RunHistory) -> bool:
+def check_directory(directory: Path, history: run_checker.RunHistory, checker: Path) -> bool:
     """Check the files of a run, print the results, and return whether the run passed."""
     began = time.monotonic()
-    outcome = run_checker.check_run(directory, history)
+    outcome = run_checker.check_run(directory, history, checker)
     verdict = outcome.verdict
     print("fault | times | median gap s | worst gap s")
     for name, found in sorted(run_checker.gaps_by_kind(history, outcome.gaps).items()):
@@ -286,27 +300,25 @@ def check_directory(directory: Path, history: run_checker.RunHistory) -> bool:
         print(f"{name} | {len(found)} | {ordered[len(ordered) // 2]:.2f} | {ordered[-1]:.2f}")
     print(
         f"seed {history.seed}: {len(history.faults)} faults, "
-        f"{verdict.acknowledged_count} records acknowledged ({verdict.without_offset_count} without an offset), "
-        f"{verdict.record_count} found, {verdict.seen_count} seen; "
-        f"{verdict.lost} lost, {verdict.misplaced} at another offset, "
-        f"{verdict.duplicated} duplicated, {verdict.reordered} reordered, {verdict.unknown} unknown, "
-        f"{verdict.corrupt} corrupt, {verdict.unseen} unseen, "
+        f"{outcome.acknowledged_count} records acknowledged, {verdict.record_count} found; "
+        f"{len(outcome.violations)} violations in the history, {verdict.corrupt} corrupt batches, "
         f"{verdict.different_bytes} of {verdict.byte_count} bytes differ between replicas, "
         f"{history.deadlock_count} consumers deadlocked, "
         f"{len(outcome.errors)} errors reported to applications; checked in {time.monotonic() - began:.0f} s"
     )
-    for message in verdict.messages:
+    for message in outcome.violations[:VIOLATIONS_SHOWN] + verdict.messages:
         print(f"  {message}")
     for message, count in Counter(outcome.errors).most_common(10):
         print(f"  {count} × {message}")
     sys.stdout.flush()
-    return verdict.is_valid() and not outcome.errors
+    return outcome.is_valid()
 
 
 def main() -> int:
     """Return exit code 0 if the run passed."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", default="target/release/chronik-server")
+    parser.add_argument("--checker", type=Path, default="target/release/chronik-history")
     parser.add_argument("--libs", default=".cache/kafka/libs")
     parser.add_argument("--faults", type=int, default=44)
     parser.add_argument("--records", type=int, default=0)
@@ -317,8 +329,10 @@ def main() -> int:
     parser.add_argument("--unprivileged", action="store_true", help="omit the network and disk faults")
     parser.add_argument("--check", metavar="DIRECTORY", type=Path, help="only check the files of an earlier run")
     options = parser.parse_args()
+    if not options.checker.is_file():
+        parser.error(f"{options.checker} does not exist; run `cargo build --release --bin chronik-history`")
     if options.check:
-        return 0 if check_directory(options.check, run_checker.RunHistory.read(options.check)) else 1
+        return 0 if check_directory(options.check, run_checker.RunHistory.read(options.check), options.checker) else 1
     binary = Path(options.binary).absolute()
     with contextlib.ExitStack() as stack:
         network: Network | None = None

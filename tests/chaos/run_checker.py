@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 from bisect import bisect
 from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import faults
 import journal
-import partition_checker
+import replica_checker
+from client_history import Entries, History
+from leaders import Named
 
 import changes
 
@@ -25,6 +29,12 @@ PROCESSES = 2
 CLOSED = ("Cannot perform operation after producer has been closed", "Producer closed while send in progress")
 # Acknowledgements may stop up to this long before the recorded start of the fault that delays them.
 IN_FLIGHT_S = 0.3
+# Shorter pauses between two acknowledgements of a partition are normal.
+GAP_MS_MIN = 100
+# The sequence limit of a producer that did not report how many records it sent.
+ANY_NUMBER = 1 << journal.NUMBER_BITS
+# The time in which each record must be acknowledged after the last fault.
+DEADLINE_MS = 120_000
 
 
 @dataclass
@@ -37,6 +47,10 @@ class RunHistory:
     faults: list[tuple[str, float, float]] = field(default_factory=list)
     # The number of consumers that deadlocked and were replaced.
     deadlock_count: int = 0
+    # The leaders that nodes have named, each with the time in milliseconds.
+    leaders: list[tuple[Named, int]] = field(default_factory=list)
+    # The start in milliseconds of each complete final read, by the name of its consumer.
+    scans: dict[str, int] = field(default_factory=dict)
 
     def write(self, directory: Path) -> None:
         """Save the history atomically in the run's directory."""
@@ -55,7 +69,8 @@ class Task:
     """One partition to check."""
 
     directory: Path
-    nodes: list[int]
+    history: RunHistory
+    checker: Path
     topic: str
     partition: int
     # The sequence limit of each producer letter, and the names of the producers' journals.
@@ -67,34 +82,59 @@ class Task:
 class Outcome:
     """The result of checking a run."""
 
-    verdict: partition_checker.Verdict = field(default_factory=partition_checker.Verdict)
+    verdict: replica_checker.Verdict = field(default_factory=replica_checker.Verdict)
+    # What `chronik-history` has found.
+    violations: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
     # The start and end, in milliseconds, of each pause in the first producer's acknowledgements of a partition.
     gaps: list[tuple[int, int]] = field(default_factory=list)
+    acknowledged_count: int = 0
+
+    def is_valid(self) -> bool:
+        """Whether the run has passed."""
+        return self.verdict.is_valid() and not self.violations and not self.errors
 
 
-def check_partition(task: Task) -> tuple[partition_checker.Verdict, list[tuple[int, int]]]:
-    """Compare a partition's replicas with each other and with the clients' journals."""
-    verdict = partition_checker.Verdict()
-    label = f"{task.topic}-{task.partition}"
+def pauses(entries: Entries) -> Iterator[tuple[int, int]]:
+    """Yield the start and end time of each pause between acknowledgements."""
+    times = itertools.pairwise(at_ms for _, _, at_ms in entries)
+    return (pause for pause in times if pause[1] - pause[0] >= GAP_MS_MIN)
+
+
+def check_partition(task: Task) -> Outcome:
+    """Compare a partition's replicas with each other, and check the history of its clients."""
+    outcome, run = Outcome(), task.history
+    verdict, label = outcome.verdict, f"{task.topic}-{task.partition}"
     replicas = {
-        str(node): partition_checker.segments(task.directory / f"chronik-data-{node}" / label) for node in task.nodes
+        str(node): replica_checker.segments(task.directory / f"chronik-data-{node}" / label) for node in run.nodes
     }
     verdict.byte_count = sum(map(len, replicas.values()))
-    partition_checker.compare(replicas, verdict, label)
-    gaps: list[tuple[int, int]] = []
+    replica_checker.compare(replicas, verdict, label)
     # The other replicas are identical, or the difference has been reported.
-    found = partition_checker.codes(replicas[str(task.nodes[0])], verdict, label)
+    replica_checker.check_batches(replicas[str(run.nodes[0])], verdict, label)
     replicas.clear()
-    if task.names:
-        partition_checker.check_order(found, task.sent_below, verdict, label)
-        for name in task.names:
-            acknowledged = journal.read(journal.path(task.directory, name, task.partition))
-            found_gaps = partition_checker.check_acknowledged(found, acknowledged, verdict, label)
-            gaps += found_gaps if name == PRODUCERS[0] else []
-        seen = journal.read(journal.path(task.directory, journal.consumer_name(task.topic), task.partition))
-        partition_checker.check_consumed(found, seen, verdict, label)
-    return verdict, gaps
+    if not task.names:
+        return outcome
+
+    def entries(name: str) -> Entries:
+        return journal.read(journal.path(task.directory, name, task.partition))
+
+    history = History(task.topic, task.partition, PARTITIONS if task.topic == TOPIC else 1)
+    history.add_writes(itertools.chain(*map(entries, task.names)), task.sent_below)
+    for name, start_ms in [(READER, 0), *run.scans.items()]:
+        kind = "Fetch" if name == READER else "Scan"
+        count = history.add_read(kind, start_ms, entries(journal.consumer_name(task.topic, name)))
+        if count != verdict.record_count:
+            outcome.errors.append(f"{name}: read {count} of the {verdict.record_count} records in {label}")
+    for (topic, index, epoch, node), at_ms in run.leaders:
+        if (topic, index) == (task.topic, task.partition):
+            history.add(at_ms, at_ms, {"Leader": {"partition": history.partition, "epoch": epoch, "node": node}})
+    for _, _, ended in run.faults[-1:]:
+        history.add(int(ended * 1000), int(ended * 1000), {"Deadline": DEADLINE_MS})
+    outcome.violations = history.check(task.checker)
+    outcome.acknowledged_count = sum(1 for name in task.names for _ in entries(name))
+    outcome.gaps = list(pauses(entries(PRODUCERS[0]))) if task.topic == TOPIC else []
+    return outcome
 
 
 def convert_java_output(directory: Path) -> tuple[int, list[str]]:
@@ -118,7 +158,7 @@ def convert_java_output(directory: Path) -> tuple[int, list[str]]:
                     counted = int(event["sent"]), int(event["acked"])
     java_journal.close()
     if counted is None:
-        return partition_checker.ANY_NUMBER, [*errors, f"{JAVA}: did not finish"]
+        return ANY_NUMBER, [*errors, f"{JAVA}: did not finish"]
     if counted != (success_count + unsent_count, success_count):
         errors.append(f"{JAVA}: {counted[0]} sent, {counted[1]} acknowledged, {success_count} reported individually")
     return counted[0], errors
@@ -137,8 +177,8 @@ def parse_output(directory: Path, name: str) -> tuple[int | None, list[str]]:
     return sent, errors
 
 
-def check_run(directory: Path, history: RunHistory) -> Outcome:
-    """Check a whole run."""
+def check_run(directory: Path, history: RunHistory, checker: Path) -> Outcome:
+    """Check a whole run, with this `chronik-history` program."""
     outcome = Outcome()
     logs = {node: directory / f"node-{node}.log" for node in history.nodes}
     outcome.errors += changes.wrongly_logged(logs, [TOPIC, JAVA_TOPIC])
@@ -146,27 +186,33 @@ def check_run(directory: Path, history: RunHistory) -> Outcome:
     sent_sum = 0
     for name in PRODUCERS:
         sent, errors = parse_output(directory, name)
-        sent_below |= dict.fromkeys(
-            journal.producer_letters(name), partition_checker.ANY_NUMBER if sent is None else sent
-        )
+        sent_below |= dict.fromkeys(journal.producer_letters(name), ANY_NUMBER if sent is None else sent)
         sent_sum += sent or 0
         outcome.errors += errors
     outcome.errors += parse_output(directory, READER)[1]
     java_below, errors = convert_java_output(directory)
     outcome.errors += errors
-    tasks = [Task(directory, history.nodes, TOPIC, index, sent_below, list(PRODUCERS)) for index in range(PARTITIONS)]
-    tasks += [
-        Task(directory, history.nodes, JAVA_TOPIC, index, {"": java_below}, [JAVA]) for index in range(PARTITIONS)
+    if len(history.scans) < len(history.nodes):
+        outcome.errors.append("the final reads did not finish")
+    topics = [
+        (TOPIC, PARTITIONS, sent_below, list(PRODUCERS)),
+        (JAVA_TOPIC, PARTITIONS, {"": java_below}, [JAVA]),
+        (faults.SIDE_TOPIC, faults.SIDE_PARTITIONS, {}, []),
     ]
-    tasks += [
-        Task(directory, history.nodes, faults.SIDE_TOPIC, index, {}, []) for index in range(faults.SIDE_PARTITIONS)
+    tasks = [
+        Task(directory, history, checker, topic, index, limits, names)
+        for topic, count, limits, names in topics
+        for index in range(count)
     ]
     acknowledged: Counter[str] = Counter()
     with ProcessPoolExecutor(PROCESSES) as pool:
-        for task, (verdict, gaps) in zip(tasks, pool.map(check_partition, tasks), strict=True):
-            outcome.gaps += gaps
-            acknowledged[task.topic] += verdict.acknowledged_count
-            outcome.verdict.add(verdict)
+        for task, part in zip(tasks, pool.map(check_partition, tasks), strict=True):
+            outcome.verdict.add(part.verdict)
+            outcome.violations += part.violations
+            outcome.errors += part.errors
+            outcome.gaps += part.gaps
+            acknowledged[task.topic] += part.acknowledged_count
+    outcome.acknowledged_count = acknowledged.total()
     # A run in which a producer wrote nothing proves nothing.
     outcome.errors += [
         f"nothing in {topic} was acknowledged" for topic in (TOPIC, JAVA_TOPIC) if not acknowledged[topic]

@@ -10,11 +10,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from runner import cargo
 
 pytestmark = [
     pytest.mark.suite("chaos"),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
+    pytest.mark.needs("kafka", "checker"),
     pytest.mark.heavy,
     pytest.mark.chronik_only,
 ]
@@ -26,13 +27,16 @@ Chaos = Callable[..., None]
 
 
 @pytest.fixture
-def chaos(binary: Path, kafka_libs: Path, logs: Path, record_property: Callable[[str, object], None]) -> Chaos:
+def chaos(
+    binary: Path, kafka_libs: Path, logs: Path, is_long: bool, record_property: Callable[[str, object], None]
+) -> Chaos:
     """A function that runs `run.py` with a default seed and further options."""
 
     def run(default_seed: int, *options: str) -> None:
         seed = os.environ.get("CHAOS_SEED") or default_seed
         record_property("seeds", seed)
-        common = [f"--binary={binary}", f"--libs={kafka_libs}", f"--seed={seed}"]
+        checker = cargo.program("chronik-history", is_long)
+        common = [f"--binary={binary}", f"--checker={checker}", f"--libs={kafka_libs}", f"--seed={seed}"]
         # The cluster is on a real disk, and stays among the logs if the run fails.
         variables = {**os.environ, "CLUSTERS_IN": str(logs), "KEEP_CLUSTERS": "1"}
         subprocess.run(

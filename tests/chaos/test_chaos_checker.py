@@ -9,17 +9,23 @@ import sys
 from pathlib import Path
 
 import journal
-import partition_checker
 import pytest
+import replica_checker
 import run_checker
 from journal import code_of
-from partition_checker import Verdict, batches, check_acknowledged, check_consumed, check_order, codes, compare
+from replica_checker import Verdict, batches, check_batches, compare
 from run_checker import JAVA_TOPIC, PARTITIONS, TOPIC
+from runner import cargo
 
 import changes
 import wire
 
-pytestmark = [pytest.mark.suite("chaos-checker"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [
+    pytest.mark.suite("chaos-checker"),
+    pytest.mark.default,
+    pytest.mark.no_server,
+    pytest.mark.needs("checker"),
+]
 
 
 def log(*batches: tuple[int, list[bytes]]) -> bytes:
@@ -28,68 +34,23 @@ def log(*batches: tuple[int, list[bytes]]) -> bytes:
 
 
 VALID = log((0, [b"a:0", b"b:0"]), (2, [b"a:1"]), (3, [b"b:2", b"a:4"]))
-# The acknowledgements of the valid log: the offset of each value, by producer.
-ACKNOWLEDGED = {"a": [(0, b"a:0"), (2, b"a:1"), (4, b"a:4")], "b": [(1, b"b:0"), (3, b"b:2")]}
-
-
-def entries(*records: tuple[int, bytes]) -> list[tuple[int, int, int]]:
-    """Return the journal entries for (offset, value) pairs."""
-    return [(offset, code_of(value), 0) for offset, value in records]
 
 
 def verdict_of(data: bytes) -> Verdict:
-    """Check one partition against `ACKNOWLEDGED`."""
+    """Check the batches of one log."""
     verdict = Verdict()
-    found = codes(data, verdict, "t-0")
-    check_order(found, {"a": 10, "b": 10}, verdict, "t-0")
-    for acknowledged in ACKNOWLEDGED.values():
-        check_acknowledged(found, entries(*acknowledged), verdict, "t-0")
+    check_batches(data, verdict, "t-0")
     return verdict
 
 
 def test_valid_log_has_no_violation() -> None:
     verdict = verdict_of(VALID)
-    assert (verdict.messages, verdict.record_count, verdict.acknowledged_count) == ([], 5, 5)
-    assert verdict.is_valid()
-
-
-def test_lost_records_are_reported() -> None:
-    verdict = verdict_of(log((0, [b"a:0", b"b:0"]), (2, [b"a:1"])))
-    assert (verdict.lost, verdict.is_valid()) == (2, False)
-
-
-def test_unacknowledged_records_may_be_present_or_absent() -> None:
-    assert verdict_of(VALID + log((5, [b"a:9"]))).is_valid()
-
-
-def test_records_at_other_offsets_are_reported() -> None:
-    moved = log((0, [b"b:0", b"a:0"]), (2, [b"a:1"]), (3, [b"b:2", b"a:4"]))
-    assert verdict_of(moved).misplaced == 2
-
-
-def test_duplicate_is_reported() -> None:
-    assert verdict_of(VALID + log((5, [b"a:4"]))).duplicated == 1
-
-
-def test_reordered_record_is_reported() -> None:
-    assert verdict_of(VALID + log((5, [b"a:3"]))).reordered == 1
-
-
-@pytest.mark.parametrize(
-    "value", [b"c:0", b"a:10", b"nonsense", b"", b"a:", b"a:07", b"a:-1", b"a:9\n", b"5", b"a:99999999999999999"]
-)
-def test_value_that_was_never_sent_is_reported(value: bytes) -> None:
-    assert verdict_of(VALID + log((5, [value]))).unknown == 1
-
-
-def test_values_with_and_without_a_letter_have_distinct_codes() -> None:
-    assert [journal.decode(code_of(value)) for value in (b"0", b"17", b"a:17")] == ["0", "17", "a:17"]
+    assert (verdict.messages, verdict.record_count, verdict.is_valid()) == ([], 5, True)
 
 
 def test_offset_gaps_torn_tails_and_overlaps_are_corrupt() -> None:
     assert verdict_of(VALID + log((6, [b"a:5"]))).corrupt == 1
     assert verdict_of(VALID + b"\0" * 7).corrupt == 1
-    # An overlapping batch ends the scan.
     assert verdict_of(VALID + log((4, [b"a:5"]))).corrupt == 1
 
 
@@ -101,7 +62,7 @@ def test_batch_of_a_kind_that_no_client_sends_is_corrupt(attributes: int) -> Non
 def test_batch_that_fails_its_checksum_is_corrupt() -> None:
     assert verdict_of(VALID + wire.batch(b"a:5", base_offset=5, crc=7).encode()).corrupt == 1
     # A timestamp, and the last record's header count: only the checksum covers them.
-    for at in (partition_checker.CRC_FROM + 8, len(VALID) - 1):
+    for at in (replica_checker.CRC_FROM + 8, len(VALID) - 1):
         flipped = bytearray(VALID)
         flipped[at] ^= 1
         assert verdict_of(bytes(flipped)).corrupt == 1, at
@@ -129,37 +90,8 @@ def test_differing_bytes_between_replicas_are_counted(other: bytes, count: int) 
     assert (verdict.different_bytes, verdict.is_valid()) == (count, count == 0)
 
 
-ALL_RECORDS = [(0, b"a:0"), (1, b"b:0"), (2, b"a:1"), (3, b"b:2"), (4, b"a:4")]
-
-
-@pytest.mark.parametrize(
-    ("consumed", "kind", "count"),
-    [
-        pytest.param(ALL_RECORDS, "lost", 0, id="all"),
-        pytest.param(ALL_RECORDS[:3], "unseen", 2, id="stopped-early"),
-        pytest.param(ALL_RECORDS[:2] + ALL_RECORDS[3:], "misplaced", 1, id="skipped"),
-        pytest.param(ALL_RECORDS[:2] + ALL_RECORDS[1:], "misplaced", 1, id="repeated"),
-        pytest.param([(0, b"b:0"), *ALL_RECORDS[1:]], "lost", 1, id="other-value"),
-        pytest.param([*ALL_RECORDS, (5, b"a:5")], "lost", 1, id="beyond-the-end"),
-    ],
-)
-def test_consumed_records_must_equal_the_log(consumed: list[tuple[int, bytes]], kind: str, count: int) -> None:
-    verdict = Verdict()
-    check_consumed(codes(VALID, Verdict(), "t-0"), entries(*consumed), verdict, "t-0")
-    assert (getattr(verdict, kind), verdict.is_valid()) == (count, count == 0)
-
-
-@pytest.mark.parametrize(("value", "lost"), [(b"a:1", 0), (b"a:2", 1)])
-def test_record_acknowledged_without_an_offset_must_be_in_the_log(value: bytes, lost: int) -> None:
-    verdict = Verdict()
-    check_acknowledged(codes(VALID, Verdict(), "t-0"), entries((0, b"a:0"), (-1, value)), verdict, "t-0")
-    assert (verdict.lost, verdict.acknowledged_count, verdict.without_offset_count) == (lost, 2, 1)
-
-
 def test_pause_in_acknowledgements_is_attributed_to_its_fault() -> None:
-    found = codes(VALID, Verdict(), "t-0")
-    acknowledged = [(0, code_of(b"a:0"), 1_000), (2, code_of(b"a:1"), 1_010), (4, code_of(b"a:4"), 3_010)]
-    gaps = check_acknowledged(found, acknowledged, Verdict(), "t-0")
+    gaps = list(run_checker.pauses([(0, 0, 1_000), (2, 1, 1_010), (4, 4, 3_010)]))
     assert gaps == [(1_010, 3_010)]
     history = run_checker.RunHistory(1, [1], [("early", 0.2, 0.6), ("it", 1.1, 3.5), ("late", 3.7, 4.0)])
     assert run_checker.gaps_by_kind(history, gaps) == {"early": [0.0], "it": [2.0], "late": [0.0]}
@@ -170,24 +102,20 @@ def java_end(sent: int, acknowledged: int) -> str:
     return json.dumps({"name": "tool_data", "sent": sent, "acked": acknowledged})
 
 
+CONSUMERS = ("reader", "final-1", "final-2", "final-3")
+
+
 class RunFiles:
     """The files of a valid run, which a test then damages."""
 
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.history = run_checker.RunHistory(1, [1, 2, 3])
-        names = ("c", "k", *map(journal.consumer_name, (TOPIC, JAVA_TOPIC)))
-        clients = [journal.Journal(self.directory, name, PARTITIONS) for name in names]
+    def __init__(self, directory: Path, checker: Path) -> None:
+        self.directory, self.checker = directory, checker
+        self.history = run_checker.RunHistory(1, [1, 2, 3], scans=dict.fromkeys(CONSUMERS[1:], 10))
         for partition in range(PARTITIONS):
-            values = [f"c:{partition}".encode(), f"k:{partition}".encode()]
-            self.write_segment(TOPIC, partition, log((0, values)))
-            self.write_segment(JAVA_TOPIC, partition, log((0, [str(partition).encode()])))
-            for offset, value in enumerate(values):
-                clients[offset].write(partition, offset, code_of(value), 0)
-                clients[2].write(partition, offset, code_of(value), 0)
-            clients[3].write(partition, 0, code_of(b"%d" % partition), 0)
-        for client in clients:
-            client.close()
+            self.write_journal("c", partition, (0, b"c:%d" % partition))
+            self.write_journal("k", partition, (1, b"k:%d" % partition))
+            self.write_partition(TOPIC, partition, b"c:%d" % partition, b"k:%d" % partition)
+            self.write_partition(JAVA_TOPIC, partition, b"%d" % partition)
         for node in self.history.nodes:
             self.log(node, f"Leader of chaos-1 is now 2 (leader epoch {node}): broker 1 is fenced")
         for name in ("c", "k"):
@@ -197,6 +125,21 @@ class RunFiles:
             {"name": "producer_send_success", "partition": n, "offset": 0, "value": str(n)} for n in range(6)
         ]
         self.write_output("java", *map(json.dumps, acknowledged), java_end(6, 6), '{"name": "producer_send_suc')
+
+    def write_journal(self, name: str, partition: int, *records: tuple[int, bytes], at_ms: int = 0) -> None:
+        """Replace a client's journal of a partition with these offsets and values."""
+        entries = (journal.ENTRY.pack(offset, code_of(value), at_ms) for offset, value in records)
+        journal.path(self.directory, name, partition).write_bytes(b"".join(entries))
+
+    def write_partition(self, topic: str, partition: int, *values: bytes) -> None:
+        """Make all replicas hold these values, and all consumers read them."""
+        self.write_segment(topic, partition, log((0, list(values))))
+        for consumer in CONSUMERS:
+            self.write_journal(journal.consumer_name(topic, consumer), partition, *enumerate(values))
+
+    def violated(self) -> set[str]:
+        """Return the assertions that the clients' history violates."""
+        return {violation.split()[0] for violation in self.check().violations}
 
     def write_segment(self, topic: str, partition: int, data: bytes, nodes: tuple[int, ...] = (1, 2, 3)) -> None:
         """Write a partition's segment on these nodes."""
@@ -215,19 +158,80 @@ class RunFiles:
 
     def check(self) -> run_checker.Outcome:
         """Run the checker."""
-        return run_checker.check_run(self.directory, self.history)
+        return run_checker.check_run(self.directory, self.history, self.checker)
 
 
 @pytest.fixture
-def run(tmp_path: Path) -> RunFiles:
-    return RunFiles(tmp_path)
+def run(tmp_path: Path, is_long: bool) -> RunFiles:
+    return RunFiles(tmp_path, cargo.program("chronik-history", is_long))
 
 
 def test_valid_run_has_no_violation(run: RunFiles) -> None:
     outcome = run.check()
-    assert (outcome.errors, outcome.verdict.messages) == ([], [])
-    verdict = outcome.verdict
-    assert (verdict.acknowledged_count, verdict.record_count, verdict.seen_count) == (18, 18, 18)
+    assert (outcome.errors, outcome.violations, outcome.verdict.messages) == ([], [], [])
+    assert (outcome.acknowledged_count, outcome.verdict.record_count, outcome.is_valid()) == (18, 18, True)
+
+
+@pytest.mark.parametrize(
+    ("values", "assertions"),
+    [
+        pytest.param([b"c:0", b"k:0", b"c:6", b"c:12"], set(), id="unacknowledged"),
+        pytest.param([b"c:0"], {"Acknowledged"}, id="lost"),
+        pytest.param([b"k:0", b"c:0"], {"Acknowledged", "OneValue", "NoSkips", "Order"}, id="moved"),
+        pytest.param([b"c:0", b"k:0", b"c:0"], {"Order"}, id="duplicated"),
+        pytest.param([b"c:0", b"k:0", b"c:12", b"c:6"], {"Order"}, id="reordered"),
+        *(
+            pytest.param([b"c:0", b"k:0", value], {"Sent"}, id=f"unsent-{value.decode()}")
+            for value in (b"c:18", b"c:7", b"a:6", b"c:06", b"6", b"nonsense", b"c:99999999999999999")
+        ),
+    ],
+)
+def test_records_are_compared_with_what_was_sent(run: RunFiles, values: list[bytes], assertions: set[str]) -> None:
+    run.write_output("c", "# sent 18")
+    run.write_partition(TOPIC, 0, *values)
+    assert run.violated() == assertions
+
+
+@pytest.mark.parametrize(("topic", "kept"), [(TOPIC, [(0, b"c:5")]), (JAVA_TOPIC, [])])
+def test_record_that_one_leader_lacks_is_lost(run: RunFiles, topic: str, kept: list[tuple[int, bytes]]) -> None:
+    run.write_journal(journal.consumer_name(topic, "final-2"), 5, *kept)
+    assert (run.violated(), run.check().is_valid()) == ({"Acknowledged"}, False)
+
+
+@pytest.mark.parametrize("records", [[(1, b"k:0")], [(0, b"c:0"), (0, b"c:0"), (1, b"k:0")]], ids=["skip", "repeat"])
+def test_consumer_must_receive_each_record_once(run: RunFiles, records: list[tuple[int, bytes]]) -> None:
+    run.write_journal(journal.consumer_name(TOPIC), 0, *records)
+    assert run.violated() == {"NoSkips"}
+
+
+@pytest.mark.parametrize(("value", "assertions"), [(b"c:0", set()), (b"c:6", {"Acknowledged"})])
+def test_record_acknowledged_without_an_offset_must_be_read(run: RunFiles, value: bytes, assertions: set[str]) -> None:
+    run.write_journal("c", 0, (journal.NO_OFFSET, value))
+    assert run.violated() == assertions
+
+
+def test_two_leaders_of_one_epoch_are_reported(run: RunFiles) -> None:
+    run.history.leaders = [((TOPIC, 0, 4, 1), 0), ((TOPIC, 1, 4, 2), 0), ((JAVA_TOPIC, 0, 4, 2), 0)]
+    assert run.violated() == set()
+    run.history.leaders.append(((TOPIC, 0, 4, 2), 0))
+    assert run.violated() == {"OneLeader"}
+
+
+def test_late_acknowledgement_after_the_last_fault_is_reported(run: RunFiles) -> None:
+    run.history.faults = [("it", 0.5, 1.0)]
+    run.write_journal("c", 0, (0, b"c:0"), at_ms=1_001 + run_checker.DEADLINE_MS)
+    assert run.violated() == {"Deadline"}
+
+
+def test_run_without_all_final_reads_fails(run: RunFiles) -> None:
+    run.history.scans.popitem()
+    assert run.check().errors == ["the final reads did not finish"]
+
+
+def test_checker_that_cannot_read_the_history_fails_the_run(run: RunFiles) -> None:
+    run.history.scans["final-1"] = -1
+    with pytest.raises(RuntimeError, match="code 2: Cannot read the history: line"):
+        run.check()
 
 
 @pytest.mark.parametrize("node", [1, 2, 3])
@@ -250,13 +254,7 @@ def test_identical_corruption_on_all_replicas_is_reported(run: RunFiles, topic: 
 
 def test_unconsumed_record_of_the_java_producer_is_reported(run: RunFiles) -> None:
     journal.path(run.directory, journal.consumer_name(JAVA_TOPIC), 2).write_bytes(b"")
-    assert run.check().verdict.unseen == 1
-
-
-@pytest.mark.parametrize("topic", [TOPIC, JAVA_TOPIC])
-def test_records_lost_on_all_replicas_are_reported(run: RunFiles, topic: str) -> None:
-    run.write_segment(topic, 5, b"")
-    assert run.check().verdict.lost > 0
+    assert run.check().errors == ["reader: read 0 of the 1 records in chaos-java-2"]
 
 
 CLIENT_ERRORS = {
@@ -368,8 +366,7 @@ def test_java_producer_that_died_or_miscounted_is_reported(run: RunFiles) -> Non
         assert len(run.check().errors) == 1, end
     # The log now holds a sixth record that the producer never sent.
     run.write_output("java", *successes[:5], java_end(5, 5))
-    outcome = run.check()
-    assert (outcome.errors, outcome.verdict.unknown) == ([], 1)
+    assert (run.check().errors, run.violated()) == ([], {"Sent"})
 
 
 # A fake `confluent_kafka` whose consumer returns the offsets in BATCHES and then sends itself SIGTERM.

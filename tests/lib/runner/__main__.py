@@ -177,7 +177,7 @@ def execute(arguments: Namespace, cases: list[Case], programs: list[str], report
         return [*wrapper, python_of(case.environment), "-m", "pytest", *options, *pytest_options(arguments)]
 
     report.progress(f"Preparing {', '.join(sorted(needs))}")
-    released = {"server", "simulator"} if arguments.tier == "long" else {"server"} if is_release else set()
+    released = set(cargo.BINARIES) if arguments.tier == "long" else {"server"} if is_release else set()
     builds = cargo.build_commands(needs, released, [case.rust_targets for case in cases if "rust-tests" in case.needs])
     run_steps({"build": builds, "install": [[INSTALLER, *prerequisites]]}, report)
     if len(jobs := divide(cases)) > 1:

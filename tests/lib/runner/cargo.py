@@ -11,7 +11,7 @@ from prerequisites import ROOT
 
 TARGET = ROOT / (os.environ.get("CARGO_TARGET_DIR") or "target")
 # The names in `needs` markers that Cargo builds.
-BINARIES = {"server": ("chronik-server", "chronik"), "simulator": ("chronik-sim",)}
+BINARIES = {"server": ("chronik-server", "chronik"), "simulator": ("chronik-sim",), "checker": ("chronik-history",)}
 BUILDS = frozenset({*BINARIES, "rust-tests"})
 # The variable that selects a run's build, and its values.
 MODE, PLAIN, OPTIMIZED = "TEST_BUILD", "plain", "optimized"

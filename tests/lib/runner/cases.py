@@ -12,7 +12,7 @@ TIERS = (*PUSH_TIERS, "full", "long")
 # Programs that nearly every machine has. The default and internals tiers skip the tests of a missing one.
 COMMON_PROGRAMS = frozenset({"git", "openssl", "ps"})
 # A test that is marked `default` and needs anything else is in the `clients` tier.
-DEFAULT_NEEDS = COMMON_PROGRAMS | {"rust", "server", "simulator", "rust-tests"}
+DEFAULT_NEEDS = COMMON_PROGRAMS | {"rust", "server", "simulator", "checker", "rust-tests"}
 # Names for several directories and suites. They take precedence over a suite or an area of the same name.
 ALIASES = {
     "chaos": "tests/chaos",
