@@ -10,15 +10,15 @@ use crate::{Assertion, Call, Delivery, Operation, Outcome, Value};
 enum Goal<'a> {
     Produce(Value),
     CommitTransaction(u64),
-    /// A client commits its latest offset instead of repeating one.
-    CommitOffset(&'a str, i32),
+    /// A client commits its latest offset instead of repeating one, until its generation ends.
+    CommitOffset(&'a str, i32, i32),
 }
 
 fn goal_of(call: &Call) -> Option<Goal<'_>> {
     if let Operation::CommitTransaction { transaction, .. } = call.operation {
         Some(Goal::CommitTransaction(transaction))
     } else if let Operation::CommitOffset(it, None) = &call.operation {
-        Some(Goal::CommitOffset(&it.group, it.index))
+        Some(Goal::CommitOffset(&it.group, it.index, it.generation))
     } else {
         call.produce().filter(|it| it.delivery != Delivery::Plain).map(|it| Goal::Produce(it.first))
     }

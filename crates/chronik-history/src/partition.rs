@@ -75,22 +75,22 @@ impl<'a> PartitionHistory<'a> {
 
     pub(crate) fn check_reads(&self, report: &mut Report<'_>) {
         self.check_one_value(report);
-        let scans = self.calls.iter().filter_map(|call| Some((call.start_ms, call.scan()?.offsets.start)));
-        let last_scan = scans.max();
+        let last_scan =
+            self.calls.iter().filter(|call| call.scan().is_some()).max_by_key(|call| call.start_ms);
         let has_markers = self.batches.has_transactions();
         for call in self.calls {
             if let Some(read) = call.read() {
                 self.check_received(call, read, report);
             }
             if let Operation::Fetch(read) = &call.operation {
-                let later_scan = last_scan.filter(|(start_ms, _)| call.end_ms <= *start_ms);
-                let is_complete = self.check_passed(call, read, later_scan.map(|(_, start)| start), report);
+                let later_scan = last_scan.copied().filter(|scan| call.end_ms <= scan.start_ms);
+                let is_complete = self.check_passed(call, read, later_scan, report);
                 if is_complete && !has_markers && !self.retention.config(call.end_ms).is_compacted {
                     check_no_gap(call, read, report);
                 }
             } else if let Operation::Scan(read) = &call.operation {
                 self.check_start(call, read.offsets.start, report);
-                self.check_passed(call, read, Some(read.offsets.start), report);
+                self.check_passed(call, read, Some(call), report);
             } else if let Operation::StartOffset(_, start) = call.operation {
                 self.check_start(call, start, report);
             } else if let Operation::OutOfRange(_, offset) = call.operation {
@@ -136,10 +136,12 @@ impl<'a> PartitionHistory<'a> {
         &self,
         call: &Call,
         read: &Read,
-        scanned_from: Option<i64>,
+        later_scan: Option<&Call>,
         report: &mut Report<'_>,
     ) -> bool {
         let is_compacted = self.retention.config(call.end_ms).is_compacted;
+        let scanned_from = later_scan.and_then(Call::scan).map(|scan| scan.offsets.start);
+        let proved_ms = later_scan.filter(|_| is_compacted).map_or(call.end_ms, |scan| scan.end_ms);
         let is_superseded = |offset: i64, value| {
             self.batches.get(value).and_then(|batch| batch.produce.key).is_some_and(|key| {
                 scanned_from.is_none_or(|start| offset < start) || self.latest.get(&key) > Some(&offset)
@@ -155,7 +157,7 @@ impl<'a> PartitionHistory<'a> {
             {
                 continue;
             }
-            let (mut at_ms, mut missing) = (call.end_ms.max(seen.at_ms), missing_in(call, seen));
+            let (mut at_ms, mut missing) = (proved_ms.max(seen.at_ms), missing_in(call, seen));
             // Compaction removes aborted records for both isolation levels.
             if let Some(transaction) = self.batches.transaction_of(value)
                 && (read.is_read_committed || is_compacted)

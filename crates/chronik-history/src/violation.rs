@@ -49,7 +49,7 @@ pub enum Assertion {
 pub struct Violation {
     /// The assertion.
     pub assertion: Assertion,
-    /// The end of the last call that is needed to prove it.
+    /// The end of the call that proves it. For a group, that is the fetch.
     pub at_ms: u64,
     /// The partition, if it concerns one.
     pub partition: Option<Partition>,
