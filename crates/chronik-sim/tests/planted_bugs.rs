@@ -90,30 +90,33 @@ macro_rules! planted_bug_tests {
 
 planted_bug_tests! {
     with [] {
-        detects_lost_records: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, but the log has None";
-        detects_unreported_unclean_shutdowns: HideUncleanShutdowns under PowerLoss | Pause | Shutdown breaks Acknowledged "but the log has";
+        detects_lost_records: LyingDisk under PowerLoss breaks Acknowledged "but the log lacks it";
+        detects_records_that_one_replica_does_not_serve: ShortenOneReplica breaks Acknowledged "but the log lacks it";
+        detects_unreported_unclean_shutdowns: HideUncleanShutdowns under PowerLoss | Pause | Shutdown breaks Acknowledged "but the log lacks it";
         detects_rejections_reported_as_acknowledged: AcknowledgeRejected breaks Acknowledged "is missing";
         detects_rejections_reported_as_duplicates: ReportRejectedAsDuplicate breaks Acknowledged "is missing";
         detects_unrequested_record_deletions: DeleteUnrequested breaks Acknowledged "beyond any requested deletion";
         detects_deletions_from_the_wrong_partition: DeleteElsewhere breaks Acknowledged "beyond any requested deletion";
-        detects_unrequested_topic_deletions: DeleteTopicsUnrequested breaks Acknowledged "were requested, but";
-        detects_two_values_at_one_offset: HideUncleanShutdowns under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
-        detects_different_values_for_late_consumers: AlterLateReads breaks OneValue "is read there";
-        detects_records_in_the_wrong_topic: WriteToAnotherTopic breaks OneValue "which was written to another topic";
+        detects_unrequested_topic_deletions: DeleteTopicsUnrequested breaks Topics;
+        detects_two_values_at_one_offset: HideUncleanShutdowns under PowerLoss | Pause | Shutdown breaks OneValue "was replaced by";
+        detects_different_values_for_late_consumers: AlterLateReads breaks OneValue "was replaced by";
+        detects_records_in_the_wrong_topic: WriteToAnotherTopic breaks Sent "was never sent there";
+        detects_refused_records_that_appear: ReportStoredAsRefused breaks Sent "was refused";
         detects_duplicate_records: DisableIdempotence breaks Order "comes after its record";
-        detects_records_sent_twice: SendTwice breaks Order "and again at";
-        detects_sequence_gaps: AcknowledgeRejected breaks Order "was rejected with";
+        detects_records_sent_twice: SendTwice breaks Retries;
+        detects_sequence_gaps: AcknowledgeRejected breaks Sequence;
         detects_shared_producer_ids: ReuseProducerIds breaks Order "was assigned to two producers";
-        detects_skipped_records: SkipRecords breaks Skips "expected offset";
-        detects_skipped_records_despite_bit_flips: SkipRecords under FlipRead breaks Skips "expected offset";
+        detects_skipped_records: SkipRecords breaks Skips "skipped";
+        detects_skipped_records_despite_bit_flips: SkipRecords under FlipRead breaks Skips "skipped";
         detects_deletion_of_unread_records: DeleteUnrequested breaks Skips "beyond any requested deletion";
-        detects_records_lost_after_being_read: LyingDisk under PowerLoss breaks Skips "consumed records were lost";
+        detects_records_lost_after_being_read: LyingDisk under PowerLoss breaks StableReads "is out of range";
         detects_stale_high_watermarks: StaleWatermarks breaks Watermarks "the high watermark decreased";
         detects_uncommitted_reads: StaleWatermarks breaks Watermarks "was read";
         detects_stale_log_start_offsets: StaleLogStarts breaks Watermarks "the log start offset decreased";
         detects_overstated_fetch_offsets: AcknowledgeAhead breaks InSync;
         detects_overstated_fetch_offsets_after_power_loss: AcknowledgeAheadAfterRestart under PowerLoss breaks InSync;
         detects_two_leaders_in_one_epoch: SeeAnotherLeader breaks OneLeader;
+        detects_responses_that_name_two_leaders: NameAnotherLeader breaks NamedLeaders;
         detects_diverging_isrs: SeeAnotherIsr breaks Images "but was";
         detects_non_replica_in_isr: SeeForeignIsr breaks Images "is not a replica";
         detects_original_replica_dropped_early: SeeOriginDropped breaks Images "replica of the reassignment is missing";
@@ -137,12 +140,13 @@ planted_bug_tests! {
         detects_lost_first_segments: LoseFirstSegments breaks Logs "follows offset None";
         detects_ignored_sync_failures: IgnoreFailedSyncs breaks FailedSync;
         detects_dropped_append_jobs: DropAppendJobs breaks Convergence "is waiting for responses";
+        detects_writes_that_never_succeed: DropAppendJobs breaks Deadline;
         detects_lost_commits: ForgetCommits breaks Commits;
         detects_partitions_with_two_owners: AssignTwice breaks Groups "belongs to";
         detects_assignments_in_stale_generations: StaleGenerations breaks Groups "received an assignment";
         detects_commits_in_stale_generations: StaleGenerations breaks Groups "a member of generation";
-        detects_lost_member_commits: ForgetGroupCommits breaks Groups "fetched";
-        detects_lost_final_member_commits: ForgetLastGroupCommits breaks Groups "fetched";
+        detects_lost_member_commits: ForgetGroupCommits breaks Commits;
+        detects_lost_final_member_commits: ForgetLastGroupCommits breaks Commits;
         detects_nodes_that_never_serve: StartIsolated breaks Convergence "is not serving";
         detects_permanent_network_partitions: NeverHeal breaks Convergence "incomplete ISR";
         detects_stuck_producers: AcknowledgeRejected breaks Convergence "is waiting for responses";
@@ -162,8 +166,8 @@ planted_bug_tests! {
         detects_unrequested_partitions_in_responses: UnrequestedPartitions breaks Errors "was not requested";
     }
     with [compacted] {
-        detects_lost_records_in_compacted_logs: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, but the log has None";
-        detects_skipped_records_in_compacted_logs: SkipRecords breaks Skips "is the latest record of its key, but was skipped";
+        detects_lost_records_in_compacted_logs: LyingDisk under PowerLoss breaks Acknowledged "but the log lacks it";
+        detects_skipped_records_in_compacted_logs: SkipRecords breaks Skips "was skipped";
         detects_diverging_compacted_replicas: StoreOtherBytes breaks SameBytes "holds";
     }
     with [pipelining] {
@@ -186,15 +190,16 @@ planted_bug_tests! {
         detects_stale_addresses: KeepOldAddresses breaks Convergence "the metadata lists it at";
     }
     with [transactions] {
-        detects_hidden_aborts: HideAborts breaks Transactions "is visible";
-        detects_reads_of_open_transactions: ReadUncommitted breaks Transactions "is visible";
-        detects_inverted_markers: InvertMarkers breaks Transactions "was read";
-        detects_outdated_aborts: ListOldAborts breaks Transactions "was read";
+        detects_hidden_aborts: HideAborts breaks Isolation;
+        detects_reads_of_open_transactions: ReadUncommitted breaks Isolation;
+        detects_reads_beyond_the_stable_offset: ReadUncommitted breaks Transactions "is visible";
+        detects_inverted_markers: InvertMarkers breaks Atomicity;
+        detects_outdated_aborts: ListOldAborts breaks Atomicity;
         detects_stale_stable_offsets: StaleStableOffsets breaks Transactions "decreased";
-        detects_repeated_markers: RepeatMarkers breaks Transactions "was read";
-        detects_commits_of_fenced_producers: TakeNewestEpoch breaks Transactions "its producer was fenced";
-        detects_lost_transaction_commits: AcknowledgeLostCommits breaks Transactions "was committed, but another attempt or none was read";
-        detects_offsets_of_aborted_transactions: CountAbortedOffsets breaks Transactions "was read";
+        detects_repeated_markers: RepeatMarkers breaks Atomicity;
+        detects_commits_of_fenced_producers: TakeNewestEpoch breaks Fencing;
+        detects_lost_transaction_commits: AcknowledgeLostCommits breaks Atomicity;
+        detects_offsets_of_aborted_transactions: CountAbortedOffsets breaks TransactionOffsets;
         detects_lost_abort_indexes: LoseAbortIndexes breaks Transactions "cannot be read";
         detects_lost_markers: LoseMarkers breaks Convergence "the read_committed consumer of copies";
         detects_unverified_transactional_writes: IgnoreVerification breaks Convergence "the read_committed consumer of copies";
@@ -231,11 +236,11 @@ planted_bug_tests! {
     }
     with [consumer_protocol] {
         detects_consumers_that_share_a_partition: KeepRevokedPartitions breaks Groups "has two owners";
-        detects_lost_consumer_commits: ForgetOwnerCommits breaks Groups "resumes at";
+        detects_lost_consumer_commits: ForgetOwnerCommits breaks Commits;
     }
     with [streams] {
         detects_tasks_with_two_owners: KeepRevokedPartitions breaks Groups "has two owners";
-        detects_lost_streams_commits: ForgetOwnerCommits breaks Groups "resumes at";
+        detects_lost_streams_commits: ForgetOwnerCommits breaks Commits;
     }
     with [shares, transactions] {
         detects_aborted_share_deliveries: IgnoreShareIsolation breaks ShareIsolation;

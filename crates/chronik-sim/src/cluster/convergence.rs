@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chronik_controller::balance::{BalanceInput, NodeReports};
+use chronik_history::{Operation, Outcome};
 use chronik_log::Log;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::{TopicId, TopicPartition};
@@ -28,6 +29,8 @@ pub(super) const CONVERGENCE_MS_MAX: u64 = 15_000;
 /// records were deleted and a power loss destroyed the brokers' producer state (ADR 14). The wait lasts a minute from
 /// the last election, which may be that of the preferred leader.
 const EARLIER_BATCHES_MS_MAX: u64 = 60_000 + CONVERGENCE_MS_MAX;
+/// The time in which a write or a commit must succeed after the faults, with its retries and that wait.
+const DEADLINE_MS: u64 = CONVERGENCE_MS_MAX + EARLIER_BATCHES_MS_MAX;
 
 /// The extra time for the quorum to reach its intended voters. A node must be active for ten seconds before it votes.
 const QUORUM_MS_MAX: u64 = 30_000;
@@ -43,8 +46,13 @@ const SHARE_PROGRESS_MS: u64 = 2_000;
 const PINNED_PROGRESS_MS: u64 = 15_000;
 
 impl World {
-    /// Runs the whole history.
+    /// Runs the whole history, and checks the clients' calls.
     pub(super) fn run(&mut self) {
+        self.run_phases();
+        self.checkers.check_history();
+    }
+
+    fn run_phases(&mut self) {
         let set_up_ms = if self.plan.is_restored() { RESTORE_MS_MAX } else { SET_UP_MS_MAX };
         if !self.wait_until(set_up_ms, "the cluster did not start", Self::not_started)
             || self.plan.is_old && !self.grow_old()
@@ -75,7 +83,7 @@ impl World {
         if self.plan.deletes_files {
             // A double fault may end the history during this deletion.
             self.checkers.replicas(&self.nodes);
-            if !(self.checkers.is_ok() && self.delete_from_last_in_sync_replica() && self.converge()) {
+            if !(self.read_everything(false) && self.delete_from_last_in_sync_replica() && self.converge()) {
                 return;
             }
         }
@@ -109,6 +117,7 @@ impl World {
         self.check_registry();
         self.check_restored_offsets();
         self.check_undeleted_offsets();
+        self.read_everything(true);
         self.give_up_object();
         self.wait_for_remote_storage();
         self.wait_for_tables();
@@ -121,9 +130,11 @@ impl World {
         // A path is judged by its last ten probes, so a standing may still begin after the faults.
         let unless_impaired =
             |world: &Self| except_blocked(world).filter(|_| world.impaired_node().is_none());
-        let has_converged = self.run_while_share_group_advances()
+        let has_settled = self.run_while_share_group_advances()
             && self.run_while_consumers_advance()
-            && self.wait_for_standings()
+            && self.wait_for_standings();
+        self.checkers.record(self.now_ms, Outcome::Success, Operation::Deadline(DEADLINE_MS));
+        let has_converged = has_settled
             && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", unless_impaired)
             && self.wait_for_standings()
             && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked)

@@ -35,6 +35,7 @@ mod event;
 mod failover;
 mod faults;
 mod features;
+mod final_reads;
 mod jobs;
 mod link;
 mod messages;

@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use chronik_broker::Clock as _;
 use chronik_controller::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use chronik_coordinator::partition_for;
+use chronik_history::{Delivery, Operation, Outcome, Produce};
 use chronik_log::{AppendOrigin, Log};
 use chronik_metadata::{AllocateProducerIds, CommandBatch, MetadataLog as _, PartitionImage, TopicImage};
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -211,11 +212,12 @@ impl World {
                     };
                     producer.continue_after(key, &options);
                     let offset = first.get() + i64::try_from(batches.len()).unwrap_or(0);
+                    let batch = batch(options, time, &[value.key()], Some(&value.encode()))?;
+                    let produce = value.produce(key.partition, Delivery::Idempotent, batch.len());
+                    let operation = Operation::Produce(Produce { offset: Some(offset), ..produce });
+                    self.checkers.record(self.now_ms, Outcome::Success, operation);
                     self.checkers.acknowledged(key, offset, &[value]);
-                    batches.push((
-                        batch(options, time, &[value.key()], Some(&value.encode()))?,
-                        AppendOrigin::Client,
-                    ));
+                    batches.push((batch, AppendOrigin::Client));
                 }
                 Client::Transactor(transactor)
                     if &*topic.name == TRANSACTIONS_TOPIC

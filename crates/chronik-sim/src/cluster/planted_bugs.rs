@@ -3,6 +3,7 @@
 //! All of them act outside the brokers, on the data that brokers write, send and receive. Production code has no
 //! switches for them.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,8 +16,8 @@ use chronik_protocol::frame::{
     FRAME_LENGTH_BYTES, RequestHeader, decode_request, decode_response, encode_request, encode_response,
 };
 use chronik_protocol::messages::{
-    AddPartitionsToTxnResponse, FetchRequest, FetchResponse, Message, WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
+    AddPartitionsToTxnResponse, FetchRequest, FetchResponse, Message, MetadataResponse,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use chronik_protocol::records::BatchIter;
 use chronik_protocol::wire::Reader;
@@ -76,6 +77,12 @@ pub enum PlantedBug {
     AcknowledgeRejected,
     /// Rejected batches are reported to producers as duplicates.
     ReportRejectedAsDuplicate,
+    /// Stored batches are reported to the producer with `acks=1` as refused.
+    ReportStoredAsRefused,
+    /// One node names another leader in its `Metadata` responses, with the same leader epoch.
+    NameAnotherLeader,
+    /// In the final reads, one replica serves each partition without its last record.
+    ShortenOneReplica,
     /// Some records are written to the wrong topic.
     WriteToAnotherTopic,
     /// Some records are not delivered to consumers.
@@ -122,7 +129,7 @@ pub enum PlantedBug {
     TakeNewestEpoch,
     /// A commit is reported as successful even if it failed or got no response.
     AcknowledgeLostCommits,
-    /// Producers advance their position after an aborted transaction.
+    /// Producers fetch the offset of a transaction that was not committed.
     CountAbortedOffsets,
     /// A new transaction coordinator knows of no open transactions.
     ForgetOpenTransactions,
@@ -325,7 +332,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 135] = [
+    pub const ALL: [Self; 138] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -340,6 +347,9 @@ impl PlantedBug {
         Self::ReuseProducerIds,
         Self::AcknowledgeRejected,
         Self::ReportRejectedAsDuplicate,
+        Self::ReportStoredAsRefused,
+        Self::NameAnotherLeader,
+        Self::ShortenOneReplica,
         Self::WriteToAnotherTopic,
         Self::SkipRecords,
         Self::AlterLateReads,
@@ -609,6 +619,16 @@ impl PlantedBug {
             (ErrorCode::DuplicateSequenceNumber.code(), -1)
         } else {
             (self.reported_error(code, rng), offset)
+        }
+    }
+
+    /// Alters a node's response to a client.
+    pub(super) fn client_response(self, node: usize, response: &mut dyn Any) {
+        let metadata = response.downcast_mut::<MetadataResponse>();
+        let metadata = metadata.filter(|_| self == Self::NameAnotherLeader && node == 0);
+        for partition in metadata.into_iter().flat_map(|it| &mut it.topics).flat_map(|it| &mut it.partitions)
+        {
+            partition.leader_id = partition.replica_nodes.last().copied().unwrap_or(partition.leader_id);
         }
     }
 

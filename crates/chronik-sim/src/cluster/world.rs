@@ -13,7 +13,7 @@ use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_raft::RaftWriter;
 use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
 
-use super::checkers::{Checkers, Rule, has_compacted_schemas};
+use super::checkers::{Checkers, Request, Rule, has_compacted_schemas};
 use super::clients::{Action, Client, Context};
 use super::counts::Counts;
 use super::double_faults::Departures;
@@ -185,7 +185,6 @@ impl World {
         checkers.is_link_destination = plan.is_link_destination;
         checkers.remote.plan.clone_from(&plan.remote);
         checkers.remote.skew_ms = if plan.faults.contains(&Fault::ClockJump) { HOUR_MS } else { 0 };
-        checkers.strict_producer_count = u32::try_from(plan.producer_count).unwrap_or(0);
         checkers.is_compacted = plan.is_compacted;
         if !plan.admin.alters_min_insync {
             checkers.min_insync = plan.min_insync.unsigned_abs().into();
@@ -220,8 +219,7 @@ impl World {
             }
             let Some(Reverse(Scheduled { at_ms, event, .. })) = self.queue.pop() else { break };
             self.events_now = if self.now_ms == at_ms { self.events_now + 1 } else { 0 };
-            self.now_ms = at_ms;
-            self.shared_now_ms.store(at_ms, Ordering::Relaxed);
+            self.set_time(at_ms);
             self.counts.events += 1;
             if self.events_now > EVENTS_PER_MS_MAX {
                 self.checkers.report(Rule::Panic, format!("busy loop at {at_ms} ms"));
@@ -230,9 +228,13 @@ impl World {
             self.process_event(event);
             self.recognize_accepted_gap();
         }
-        self.now_ms = until_ms.max(self.now_ms);
-        self.shared_now_ms.store(self.now_ms, Ordering::Relaxed);
+        self.set_time(until_ms.max(self.now_ms));
         self.checkers.is_ok()
+    }
+
+    fn set_time(&mut self, now_ms: u64) {
+        (self.now_ms, self.checkers.now_ms) = (now_ms, now_ms);
+        self.shared_now_ms.store(now_ms, Ordering::Relaxed);
     }
 
     fn process_event(&mut self, event: Event) {
@@ -688,6 +690,8 @@ impl World {
         self.checkers.flip_count = self.flip_count();
         {
             let mut context = Context {
+                client: number,
+                request: Request::default(),
                 now_ms: self.now_ms,
                 node_count: self.plan.node_count,
                 first_correlation_id: if self.plan.is_old { FIRST_OLD_CORRELATION_ID } else { 0 },

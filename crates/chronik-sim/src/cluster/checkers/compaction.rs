@@ -1,5 +1,4 @@
-//! Checks for compacted logs. A superseded record may be missing, on some replicas or all, but no consumer may miss the
-//! latest record of a key.
+//! Compares the replicas of compacted logs. A superseded record may be missing, on some replicas or all.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,7 @@ use bytes::Bytes;
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, RecordIter};
 
 use super::replicas::{INFLATED_BYTES_MAX, Stored};
-use super::{Checkers, PartitionKey, Rule, Value};
+use super::{Checkers, Value};
 
 /// The latest offset of each key. Empty if the log is not compacted.
 #[derive(Default)]
@@ -24,52 +23,6 @@ impl Checkers {
     pub(super) fn newest(&self, found: &BTreeMap<i64, Value>) -> Newest {
         let found = found.iter().filter(|_| self.is_compacted);
         Newest(found.map(|(offset, value)| (value.key(), *offset)).collect())
-    }
-
-    /// Records that a consumer received nothing between these offsets. The gap is checked at the end.
-    pub(in crate::cluster) fn skips(&mut self, key: PartitionKey, from: i64, to: i64) {
-        self.skipped.entry(key).or_default().insert((from, to));
-    }
-
-    /// Whether compaction can explain an out-of-order error for a retried batch. As in Kafka, a replica created after
-    /// compaction knows only the last batch of each producer. [`Self::final_rejections`] checks that a later batch
-    /// exists.
-    pub(in crate::cluster) fn may_be_compacted(&mut self, key: PartitionKey, value: Value) -> bool {
-        if self.is_compacted {
-            self.rejected.insert((key, value));
-        }
-        self.is_compacted
-    }
-
-    /// Checks that each batch rejected as out of order was followed by a later batch from its producer.
-    pub(super) fn final_rejections(&mut self, key: PartitionKey, found: &BTreeMap<i64, Value>) {
-        let rejected = self.rejected.iter().filter(|(of, _)| *of == key).map(|(_, value)| *value);
-        let is_later =
-            |value: Value, found: &Value| found.producer == value.producer && value.number < found.number;
-        let wrong = rejected.into_iter().find(|value| !found.values().any(|found| is_later(*value, found)));
-        if let Some(value) = wrong {
-            let text = format!(
-                "{key}: {value:?} was rejected as out of order, but its producer has no later record"
-            );
-            self.report_unless_lost(key, Rule::Order, text);
-        }
-    }
-
-    /// Checks that each record that consumers skipped was superseded by a later record with its key.
-    pub(super) fn final_gaps(&mut self, key: PartitionKey, log_start_offset: i64, newest: &Newest) {
-        let known = self.known.get(&key).cloned().unwrap_or_default();
-        for (from, to) in self.skipped.get(&key).cloned().unwrap_or_default() {
-            let missed = known
-                .range(from.max(log_start_offset)..to.max(log_start_offset))
-                .find(|(offset, value)| !newest.is_superseded(**offset, **value));
-            if let Some((offset, value)) = missed {
-                let text = format!(
-                    "{key}: {value:?} at offset {offset} is the latest record of its key, but was skipped"
-                );
-                self.report_unless_lost(key, Rule::Skips, text);
-                return;
-            }
-        }
     }
 }
 

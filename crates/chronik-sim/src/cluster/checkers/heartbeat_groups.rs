@@ -14,18 +14,13 @@ pub(in crate::cluster) struct Owner {
     pub(in crate::cluster) until_ms: u64,
 }
 
-struct Commit {
-    sent_ms: u64,
-    acknowledged_ms: Option<u64>,
-}
-
 /// The observations of one partition in one group.
 #[derive(Default)]
 pub(super) struct PartitionHistory {
     /// The owner with the highest epoch.
     owner: Option<Owner>,
-    /// The index of a commit is its offset.
-    commits: Vec<Commit>,
+    /// The offset of the next commit.
+    next_offset: i64,
 }
 
 impl Checkers {
@@ -58,49 +53,9 @@ impl Checkers {
         }
     }
 
-    /// Returns the offset for a commit that is about to be sent.
-    pub(in crate::cluster) fn next_commit(&mut self, now_ms: u64, key: GroupPartition) -> usize {
-        let commits = &mut self.assignments.entry(key).or_default().commits;
-        commits.push(Commit { sent_ms: now_ms, acknowledged_ms: None });
-        commits.len() - 1
-    }
-
-    /// Records that a commit was acknowledged.
-    pub(in crate::cluster) fn commit_acknowledged(
-        &mut self,
-        now_ms: u64,
-        key: GroupPartition,
-        offset: usize,
-    ) {
-        self.assignments.entry(key).or_default().commits[offset].acknowledged_ms = Some(now_ms);
-    }
-
-    /// Checks that no commit had replaced an offset when a partition's owner sent its fetch.
-    pub(in crate::cluster) fn owner_fetched(
-        &mut self,
-        sent_ms: u64,
-        key: GroupPartition,
-        member: &str,
-        offset: i64,
-    ) {
-        // A former owner may still reach a deposed coordinator.
-        if self.owner(key).is_none_or(|owner| owner.member != member) {
-            return;
-        }
-        let commits = &self.assignments[&key].commits;
-        let ended_before = |commit: &Commit, at_ms| commit.acknowledged_ms.is_some_and(|ms| ms < at_ms);
-        let last = commits.iter().rposition(|commit| ended_before(commit, sent_ms));
-        let is_current = match usize::try_from(offset) {
-            Ok(index) => commits
-                .get(index)
-                .is_some_and(|it| last.is_none_or(|last| !ended_before(it, commits[last].sent_ms))),
-            Err(_) => last.is_none(),
-        };
-        if !is_current {
-            self.report(
-                Rule::Groups,
-                format!("{key:?} was committed at {last:?}, but {member} resumes at {offset}"),
-            );
-        }
+    /// Returns a new offset for a commit that is about to be sent.
+    pub(in crate::cluster) fn next_commit(&mut self, key: GroupPartition) -> i64 {
+        let next_offset = &mut self.assignments.entry(key).or_default().next_offset;
+        std::mem::replace(next_offset, *next_offset + 1)
     }
 }

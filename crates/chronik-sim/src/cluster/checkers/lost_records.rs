@@ -16,8 +16,8 @@ type Ends = BTreeMap<PartitionKey, (Offset, Option<Offset>)>;
 
 #[derive(Default)]
 pub(super) struct LostRecords {
-    /// By topic name and index, because a mirror has another topic id than its source.
-    partitions: BTreeSet<(String, i32)>,
+    /// The time of the first evidence, by topic name and index, because a mirror has another topic id than its source.
+    partitions: BTreeMap<(String, i32), u64>,
     /// The start and end offsets of the gaps that recoveries have found in those partitions.
     gaps: BTreeSet<(String, i32, i64, i64)>,
     /// The logs with which each node's last process exited.
@@ -38,16 +38,19 @@ impl Checkers {
         if let Some(name) =
             self.names.get(&key.topic).filter(|name| self.is_lossy() && !name.starts_with('_'))
         {
-            self.lost.partitions.insert((name.clone(), key.partition));
+            self.lost.partitions.entry((name.clone(), key.partition)).or_insert(self.now_ms);
             if name == "t0" {
-                self.lost.partitions.insert((UNDELETED_TOPIC.to_owned(), key.partition));
+                self.lost
+                    .partitions
+                    .entry((UNDELETED_TOPIC.to_owned(), key.partition))
+                    .or_insert(self.now_ms);
             }
         }
     }
 
     /// Adds the evidence of a link's source, or of the cluster from which this one is restored.
     pub(in crate::cluster) fn inherit_losses(&mut self, origin: &Self) {
-        self.lost.partitions.extend(origin.lost.partitions.iter().cloned());
+        self.lost.partitions.extend(origin.lost.partitions.clone());
         self.lost.gaps.extend(origin.lost.gaps.iter().cloned());
     }
 
@@ -86,11 +89,12 @@ impl Checkers {
     }
 
     pub(super) fn has_lost_records(&self, key: PartitionKey) -> bool {
-        self.is_lossy()
-            && self
-                .names
-                .get(&key.topic)
-                .is_some_and(|name| self.lost.partitions.contains(&(name.clone(), key.partition)))
+        self.lost_since_ms(key).is_some()
+    }
+
+    pub(super) fn lost_since_ms(&self, key: PartitionKey) -> Option<u64> {
+        let name = self.names.get(&key.topic).filter(|_| self.is_lossy())?;
+        self.lost.partitions.get(&(name.clone(), key.partition)).copied()
     }
 
     /// Whether a partition of this topic has had a leader that may have lacked records.
@@ -102,7 +106,16 @@ impl Checkers {
 
     /// Whether any partition that transactions write to has lost records.
     pub(in crate::cluster) fn has_lost_output(&self) -> bool {
-        self.lost.partitions.iter().any(|(name, _)| name == OUTPUT_TOPIC)
+        self.output_lost_since_ms().is_some()
+    }
+
+    pub(super) fn output_lost_since_ms(&self) -> Option<u64> {
+        self.lost
+            .partitions
+            .iter()
+            .filter(|((name, _), _)| name == OUTPUT_TOPIC)
+            .map(|(_, at_ms)| *at_ms)
+            .min()
     }
 
     /// Attributes an anomaly to the loss of a partition's records, if there is evidence of one.
@@ -120,19 +133,11 @@ impl Checkers {
             self.report(rule, text);
         }
     }
-
-    /// The same for a transaction, which spans partitions.
-    pub(in crate::cluster) fn report_unless_output_lost(&mut self, text: String) {
-        if self.has_lost_output() {
-            self.double_faults.recognize(DoubleFault::LostRecords);
-        } else {
-            self.report(Rule::Transactions, text);
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use chronik_history::{Delivery, Operation, Outcome, Produce};
     use chronik_types::TopicId;
 
     use super::*;
@@ -146,6 +151,7 @@ mod tests {
         checkers.topic_created("t0", LOST.topic);
         checkers.records_lost(LOST);
         act(&mut checkers);
+        checkers.check_history();
         checkers.finding().map(|finding| finding.rule)
     }
 
@@ -157,6 +163,27 @@ mod tests {
             })
         };
         assert_eq!([LOST, PartitionKey { partition: 1, ..LOST }].map(replace), [None, Some(Rule::OneValue)]);
+    }
+
+    #[test]
+    fn loss_explains_no_violation_of_the_history_that_precedes_it() {
+        let replace_at = |now_ms| {
+            violation_after_loss(|it| {
+                it.now_ms = 10;
+                it.records_lost(PartitionKey { partition: 1, ..LOST });
+                it.now_ms = now_ms;
+                for number in 0..2 {
+                    let produce =
+                        Value { producer: 0, number, topic: LOST.topic }.produce(1, Delivery::Plain, 0);
+                    it.record(
+                        0,
+                        Outcome::Success,
+                        Operation::Produce(Produce { offset: Some(0), ..produce }),
+                    );
+                }
+            })
+        };
+        assert_eq!([9, 10].map(replace_at), [Some(Rule::OneValue), None]);
     }
 
     #[test]

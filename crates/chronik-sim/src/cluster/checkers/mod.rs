@@ -5,6 +5,7 @@ mod aborts;
 mod compaction;
 mod groups;
 mod heartbeat_groups;
+mod history;
 mod images;
 mod lost_records;
 mod mirrors;
@@ -16,7 +17,6 @@ mod replicas;
 mod shares;
 mod survivors;
 mod tables;
-mod transactions;
 mod values;
 mod watermarks;
 
@@ -24,12 +24,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use chronik_history::{Operation, Outcome};
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::double_faults::DoubleFaultCounts;
 use super::effects::{Incarnation, node_id};
 pub(super) use heartbeat_groups::Owner;
+pub(super) use history::Request;
 pub(super) use reassignments::Target;
 pub(super) use registry::has_compacted_schemas;
 pub(super) use remote::is_checkpoint;
@@ -37,25 +39,44 @@ pub(super) use replicas::stored;
 pub(super) use shares::{Acknowledgement, Holder, ShareLeader};
 
 /// An invariant. C1 to C12 are defined here, and the other ids in `docs/ARCHITECTURE.md`.
+///
+/// The first sixteen are the assertions of `chronik-history`, which defines them exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// C1, REPL-5: acknowledged records are present at the end.
-    ///
-    /// With `acks=all`, each is at its offset on the replicas, and a consumer receives it once. A topic disappears only
-    /// if its deletion was requested.
+    /// C1, REPL-5: acknowledged records are present at the end, whichever replica leads.
     Acknowledged,
+    /// C1: a topic disappears only if its deletion was requested.
+    Topics,
+    /// C2: an offset always holds the same record, also in the bucket and in dead letters.
+    OneValue,
+    /// C2: no record appears that was not sent to its partition, or that was refused.
+    Sent,
+    /// C3: only retries duplicate a record.
+    Retries,
+    /// C3: an idempotent producer's records appear once and in order. No two producers have the same id.
+    Order,
+    /// C3: an idempotent producer's next batch is not rejected as out of order.
+    Sequence,
+    /// C4: `read_committed` consumers read nothing of an open or aborted transaction.
+    Isolation,
+    /// C4: a fenced producer commits nothing.
+    Fencing,
+    /// C5: `read_committed` consumers read all of a committed transaction.
+    Atomicity,
+    /// C5: the offsets of a transaction are committed together with its records.
+    TransactionOffsets,
+    /// C6: a consumer skips no record.
+    Skips,
+    /// C6: no record disappears after it was read.
+    StableReads,
+    /// C8, REPL-4: no two responses name different leaders for one leader epoch.
+    NamedLeaders,
+    /// C10, GROUP-1, GROUP-2: a group's committed offsets are not lost.
+    Commits,
+    /// C11: after the faults, writes and commits succeed in time.
+    Deadline,
     /// REPL-6: an acknowledged record that survives a power loss on any disk is served or set aside.
     Survivors,
-    /// C2: an offset always holds the same record.
-    OneValue,
-    /// C3: a producer's records appear once and in order.
-    ///
-    /// This applies to idempotent producers, whose next batch the broker must never reject.
-    Order,
-    /// C6: a consumer skips no record, and no record disappears after it was read.
-    ///
-    /// Its next offset is never out of range.
-    Skips,
     /// C7, REPL-1: within a leader epoch, the high watermark and the log start offset never decrease.
     Watermarks,
     /// REPL-2: the high watermark never exceeds the log end offset of an in-sync replica.
@@ -76,16 +97,11 @@ pub enum Rule {
     FailedSync,
     /// LOG-4: a log that has lost files never replaces the records of the other replicas.
     MissingFiles,
-    /// C4, C5: `read_committed` consumers see all of a transaction or none of it.
+    /// C4, C5: the last stable offset never decreases within a leader epoch, and `read_committed` stops there.
     ///
-    /// They read nothing of an aborted or open one (C4). They read each record of a committed one once, and its offset
-    /// is committed (C5). A fenced producer commits nothing more, the last stable offset never decreases within a
-    /// leader epoch, every transaction completes, and each replica's `.txnindex` has exactly the aborted ones in its
-    /// log.
+    /// Each replica's `.txnindex` has exactly the aborted transactions in its log.
     Transactions,
-    /// C10, GROUP-1, GROUP-2: a group's committed offsets are not lost.
-    Commits,
-    /// C10, GROUP-1, GROUP-2: a partition has one owner per generation, which resumes from the previous owner's offset.
+    /// C10, GROUP-1, GROUP-2: a partition has one owner per generation, and only that generation commits.
     ///
     /// In consumer-protocol and streams groups, it has one owner per epoch and at any time.
     Groups,
@@ -189,7 +205,18 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 52] = [
+    pub const ALL: [Self; 63] = [
+        Self::Retries,
+        Self::Sent,
+        Self::Sequence,
+        Self::Atomicity,
+        Self::Isolation,
+        Self::Fencing,
+        Self::TransactionOffsets,
+        Self::StableReads,
+        Self::NamedLeaders,
+        Self::Topics,
+        Self::Deadline,
         Self::Acknowledged,
         Self::Survivors,
         Self::OneValue,
@@ -247,13 +274,16 @@ impl Rule {
     fn ids(self) -> &'static str {
         match self {
             Self::Acknowledged => "C1 REPL-5",
+            Self::Topics => "C1",
             Self::Survivors => "REPL-6",
-            Self::OneValue => "C2",
-            Self::Order => "C3",
-            Self::Skips => "C6",
+            Self::OneValue | Self::Sent => "C2",
+            Self::Retries | Self::Order | Self::Sequence => "C3",
+            Self::Isolation | Self::Fencing => "C4",
+            Self::Atomicity | Self::TransactionOffsets => "C5",
+            Self::Skips | Self::StableReads => "C6",
             Self::Watermarks => "C7 REPL-1",
             Self::InSync => "REPL-2",
-            Self::OneLeader => "C8 REPL-4",
+            Self::OneLeader | Self::NamedLeaders => "C8 REPL-4",
             Self::Images => "META",
             Self::Reassignments => "MOVE",
             Self::SameBytes => "C9 REPL-3",
@@ -294,7 +324,7 @@ impl Rule {
             Self::TableHolds => "TABLE-6",
             Self::TableProgress => "TABLE progress",
             Self::Leadership => "LEAD",
-            Self::Convergence => "C11",
+            Self::Convergence | Self::Deadline => "C11",
             Self::Panic => "C12",
             Self::Errors => "ERRORS",
             Self::Defect => "SIMULATION",
@@ -380,12 +410,15 @@ pub(super) struct Checkers {
     pub(super) is_abandoned: bool,
     /// If set, violations of all other rules are ignored.
     pub(super) only: Option<Rule>,
-    /// The values that were read or acknowledged, by partition and offset.
+    /// The virtual time.
+    pub(super) now_ms: u64,
+    history: history::History,
+    /// The first value that was read, acknowledged or found in the bucket, by partition and offset.
     known: BTreeMap<PartitionKey, BTreeMap<i64, Value>>,
     /// The acknowledged subset of `known`.
     acknowledged: BTreeMap<PartitionKey, BTreeMap<i64, Value>>,
-    /// Values that were acknowledged without an offset.
-    acknowledged_somewhere: BTreeSet<(PartitionKey, Value)>,
+    /// The offsets whose value in `known` is not from a client.
+    stored_first: BTreeSet<(PartitionKey, i64)>,
     producer_ids: BTreeSet<(i64, i16)>,
     /// The highest offset in a `DeleteRecords` request, by topic name and partition. A delayed request can hit a later
     /// topic with the same name.
@@ -418,8 +451,8 @@ pub(super) struct Checkers {
     groups: BTreeMap<String, groups::GroupHistory>,
     /// The observations of consumer-protocol and streams members, by group and partition.
     assignments: BTreeMap<(&'static str, i32), heartbeat_groups::PartitionHistory>,
-    /// The observations of transactions.
-    transactions: transactions::TransactionHistory,
+    /// The last stable offset, by partition of the transactions' output and leader epoch.
+    stable_offsets: BTreeMap<(i32, LeaderEpoch), i64>,
     reassignments: reassignments::ReassignmentHistory,
     /// The observations of the share group.
     pub(super) shares: shares::ShareHistory,
@@ -443,13 +476,6 @@ pub(super) struct Checkers {
     pub(super) is_compacted: bool,
     /// `min.insync.replicas`; 0 in a history that changes it.
     pub(super) min_insync: usize,
-    /// The offset ranges that consumers skipped. The end is exclusive.
-    skipped: BTreeMap<PartitionKey, BTreeSet<(i64, i64)>>,
-    /// Records whose retry was rejected as out of order, presumably because they were compacted away before being
-    /// acknowledged.
-    rejected: BTreeSet<(PartitionKey, Value)>,
-    /// The number of producers that retry each record until it is acknowledged, and must not duplicate it.
-    pub(super) strict_producer_count: u32,
 }
 
 impl Checkers {
@@ -484,15 +510,22 @@ impl Checkers {
 
     /// Checks that a new topic has an unused id.
     pub(super) fn topic_created(&mut self, name: &str, id: TopicId) {
-        self.names.insert(id, name.to_owned());
+        self.topic_named(name, id);
         if let Some(earlier) = self.created.insert(id, name.to_owned()) {
             self.report(Rule::Images, format!("{name} was created with the id {id} of {earlier}"));
+        }
+    }
+
+    fn topic_named(&mut self, name: &str, id: TopicId) {
+        if self.names.insert(id, name.to_owned()).is_none() {
+            self.record(self.now_ms, Outcome::Success, Operation::Topic { name: name.to_owned(), id: id.0 });
         }
     }
 
     /// Records that the admin client requested a topic's deletion.
     pub(super) fn deletion_requested(&mut self, name: &str) {
         *self.deletion_requests.entry(name.to_owned()).or_default() += 1;
+        self.record(self.now_ms, Outcome::Unknown, Operation::DeleteTopic(name.to_owned()));
     }
 
     /// Records that a node has applied the deletion of these topics.
@@ -519,8 +552,9 @@ impl Checkers {
         changed: &[(TopicId, PartitionIndex, Arc<PartitionImage>)],
     ) {
         for (topic, index, state) in changed {
+            // From now on, this node's `Metadata` responses name the topic.
             if let Some(topic) = image.topic_by_id(*topic) {
-                self.names.entry(topic.id).or_insert_with(|| topic.name.to_string());
+                self.topic_named(&topic.name, topic.id);
             }
             self.partition_image(incarnation, image, (*topic, *index), state);
         }

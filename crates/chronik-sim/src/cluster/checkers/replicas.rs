@@ -26,7 +26,7 @@ pub(in crate::cluster) struct Stored {
 }
 
 impl Checkers {
-    /// Compares the replicas of every partition with each other and with the clients' observations.
+    /// Compares the replicas of every partition with each other.
     pub(in crate::cluster) fn replicas(&mut self, nodes: &[Node]) {
         let Some(image) = nodes.iter().find_map(|node| Some(node.process.as_ref()?.handle.image())) else {
             return;
@@ -42,8 +42,6 @@ impl Checkers {
                 }
             }
         }
-        self.final_topics(&image);
-        self.final_transactions();
     }
 
     fn partition(&mut self, nodes: &[Node], topic: &TopicImage, index: PartitionIndex, replicas: &[NodeId]) {
@@ -138,7 +136,10 @@ impl Checkers {
             }
         }
         self.final_survivors(nodes, key, &values);
-        self.final_values(key, begin, &values);
+        self.final_shares(key, &values, &self.newest(&values));
+        for (offset, value) in values {
+            self.read(key, offset, value);
+        }
     }
 }
 

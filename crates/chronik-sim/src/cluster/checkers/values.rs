@@ -1,10 +1,7 @@
-//! C1 to C3: compares acknowledged records, consumed records and the final logs.
-
-use std::collections::BTreeMap;
+//! What the checkers of disks and of the bucket need to know about records: their values, deletions and corruption.
 
 use chronik_log::LogManager;
-use chronik_metadata::MetadataImage;
-use chronik_types::{NodeId, TopicId};
+use chronik_types::NodeId;
 
 use super::{Checkers, PartitionKey, Rule, Value};
 
@@ -12,20 +9,15 @@ use super::{Checkers, PartitionKey, Rule, Value};
 const READ_MS_MAX: u64 = 1_500;
 
 impl Checkers {
-    /// Checks acknowledged records, starting at `offset`. The offset is -1 if the broker reported only that they are
-    /// duplicates.
+    /// Notes the values of an acknowledged batch. The offset is -1 if the broker reported only that it is a duplicate.
     pub(in crate::cluster) fn acknowledged(&mut self, key: PartitionKey, offset: i64, values: &[Value]) {
-        if offset < 0 {
-            self.acknowledged_somewhere.extend(values.iter().map(|value| (key, *value)));
-            return;
-        }
-        for (offset, value) in (offset..).zip(values) {
-            self.observe(key, offset, *value, "acknowledged");
+        for (offset, value) in (offset..).zip(values).filter(|_| 0 <= offset) {
+            self.observe(key, offset, *value, false);
             self.acknowledged.entry(key).or_default().insert(offset, *value);
         }
     }
 
-    /// Checks a record that was read.
+    /// Checks a record in the bucket, in a dead letter or in a segment.
     pub(in crate::cluster) fn read(&mut self, key: PartitionKey, offset: i64, value: Value) {
         // LINK-1 compares a mirror with its source.
         if self.is_link_destination {
@@ -35,13 +27,17 @@ impl Checkers {
             let text = format!("{key} offset {offset} holds {value:?}, which was written to another topic");
             self.report(Rule::OneValue, text);
         }
-        self.observe(key, offset, value, "read");
+        self.observe(key, offset, value, true);
     }
 
-    fn observe(&mut self, key: PartitionKey, offset: i64, value: Value, how: &str) {
-        let known = *self.known.entry(key).or_default().entry(offset).or_insert(value);
-        if known != value {
-            let text = format!("{key} offset {offset} was {known:?}, but {value:?} is {how} there");
+    /// Notes a value, and compares it with the first one at its offset unless the history has both.
+    pub(super) fn observe(&mut self, key: PartitionKey, offset: i64, value: Value, is_stored: bool) {
+        let known = *self.known.entry(key).or_default().entry(offset).or_insert_with(|| {
+            self.stored_first.extend(is_stored.then_some((key, offset)));
+            value
+        });
+        if known != value && (is_stored || self.stored_first.contains(&(key, offset))) {
+            let text = format!("{key} offset {offset} was {known:?}, but is {value:?} now");
             self.report_unless_lost(key, Rule::OneValue, text);
         }
     }
@@ -81,7 +77,7 @@ impl Checkers {
         self.known.get(&key)?.last_key_value().map(|(offset, _)| offset + 1)
     }
 
-    /// Records that the admin client requested the deletion of the records before this offset.
+    /// Lets the logs of a partition start at this offset.
     pub(in crate::cluster) fn deletes_before(&mut self, topic: &str, partition: i32, offset: i64) {
         let before = self.deleted_before.entry((topic.to_owned(), partition)).or_default();
         *before = offset.max(*before);
@@ -126,119 +122,8 @@ impl Checkers {
         self.first_offsets.get(&key).copied().unwrap_or(0)
     }
 
-    /// Whether a value is known to have been deleted. A log that was reset to a later start offset has no state for it.
-    /// If its producer never got a response and retries, the broker rejects it as out of order, as Kafka does.
-    pub(in crate::cluster) fn is_deleted_value(&self, key: PartitionKey, value: Value) -> bool {
-        let known = self.known.get(&key).into_iter().flatten();
-        let deleted_before = self.deleted_before(key);
-        known.take_while(|(offset, _)| **offset < deleted_before).any(|(_, known)| *known == value)
-    }
-
     /// Whether requested deletions or retention explain this log start offset.
     pub(in crate::cluster) fn may_start_at(&self, key: PartitionKey, offset: i64) -> bool {
         offset <= self.deleted_before(key)
-    }
-
-    /// Checks that a topic disappeared only if its deletion was requested. A request names its topic, and deletes at
-    /// most one topic with that name.
-    pub(super) fn final_topics(&mut self, image: &MetadataImage) {
-        let mut gone: BTreeMap<&String, Vec<TopicId>> = BTreeMap::new();
-        for (id, name) in self.names.iter().filter(|(id, _)| image.topic_by_id(**id).is_none()) {
-            gone.entry(name).or_default().push(*id);
-        }
-        let requested = |name: &String| self.deletion_requests.get(name).copied().unwrap_or(0);
-        let lost = gone.into_iter().find(|(name, ids)| requested(name) < ids.len());
-        let text = lost.map(|(name, ids)| {
-            format!("{} deletions of {name} were requested, but {ids:?} are gone", requested(name))
-        });
-        if let Some(text) = text {
-            self.report(Rule::Acknowledged, text);
-        }
-    }
-
-    /// Checks the final records of a partition.
-    pub(super) fn final_values(
-        &mut self,
-        key: PartitionKey,
-        log_start_offset: i64,
-        found: &BTreeMap<i64, Value>,
-    ) {
-        if !self.may_start_at(key, log_start_offset) {
-            let text = format!("{key} starts at {log_start_offset}, beyond any requested deletion");
-            self.report_unless_lost(key, Rule::Acknowledged, text);
-        }
-        let acknowledged = self.acknowledged.get(&key).cloned().unwrap_or_default();
-        let newest = self.newest(found);
-        for (offset, value) in acknowledged.range(log_start_offset..) {
-            match found.get(offset) {
-                Some(other) if other == value => {}
-                None if newest.is_superseded(*offset, *value) => {}
-                other => {
-                    let text = format!(
-                        "{key} offset {offset}: {value:?} was acknowledged, but the log has {other:?}"
-                    );
-                    self.report_unless_lost(key, Rule::Acknowledged, text);
-                    break;
-                }
-            }
-        }
-        self.final_gaps(key, log_start_offset, &newest);
-        self.final_rejections(key, found);
-        self.final_shares(key, found, &newest);
-        let mut last: BTreeMap<u32, (u64, i64)> = BTreeMap::new();
-        let mut offsets: BTreeMap<Value, i64> = BTreeMap::new();
-        for (offset, value) in found {
-            self.read(key, *offset, *value);
-            // An `acks=1` producer sends each record once, and its records may arrive in any order.
-            if self.strict_producer_count <= value.producer {
-                if let Some(at) = offsets.insert(*value, *offset) {
-                    let text = format!("{key}: {value:?} is at offset {at} and again at {offset}");
-                    self.report(Rule::Order, text);
-                    break;
-                }
-                continue;
-            }
-            let earlier = last.insert(value.producer, (value.number, *offset));
-            if let Some((number, at)) = earlier.filter(|(number, _)| value.number <= *number) {
-                let text = format!(
-                    "{key}: record {} of producer {} at offset {offset} comes after its record {number} at {at}",
-                    value.number, value.producer
-                );
-                self.report_unless_lost(key, Rule::Order, text);
-                break;
-            }
-        }
-        let somewhere = self.acknowledged_somewhere.iter().filter(|(of, _)| *of == key);
-        let missing = somewhere.map(|(_, value)| *value).find(|value| {
-            let is_there = found.values().any(|found| found == value);
-            !is_there && !self.may_be_gone(key, log_start_offset, *value, found)
-        });
-        if let Some(value) = missing {
-            self.report_unless_lost(
-                key,
-                Rule::Acknowledged,
-                format!("{key}: {value:?} was acknowledged, but is missing"),
-            );
-        }
-    }
-
-    /// Whether a value acknowledged without an offset may have been compacted away or deleted. It was deleted if it was
-    /// read below the deletion offset. It may have been if it was never read, and only later records of its producer
-    /// remain.
-    fn may_be_gone(
-        &self,
-        key: PartitionKey,
-        log_start_offset: i64,
-        value: Value,
-        found: &BTreeMap<i64, Value>,
-    ) -> bool {
-        let is_before = |other: &Value| other.producer == value.producer && other.number < value.number;
-        if self.is_compacted && found.values().any(|other| other.key() == value.key() && !is_before(other)) {
-            return true;
-        }
-        let is_known = self.known.get(&key).into_iter().flatten().any(|(_, known)| *known == value);
-        let is_later =
-            self.first_offset(key) < log_start_offset && !is_known && !found.values().any(is_before);
-        is_later || self.is_deleted_value(key, value)
     }
 }

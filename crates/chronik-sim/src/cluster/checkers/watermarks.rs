@@ -1,4 +1,4 @@
-//! C7: within a leader epoch, the high watermark and the log start offset never decrease.
+//! C7: within a leader epoch, the high watermark, the last stable offset and the log start offset never decrease.
 
 use chronik_log::LogManager;
 use chronik_types::LeaderEpoch;
@@ -16,6 +16,22 @@ impl Checkers {
                 self.untiered_starts.insert(key, start.get());
             }
         }
+    }
+
+    /// Checks that the last stable offset in fetch responses never decreases within a leader epoch.
+    pub(in crate::cluster) fn stable_offset(
+        &mut self,
+        partition: i32,
+        epoch: LeaderEpoch,
+        offset: i64,
+    ) -> Result<(), String> {
+        let known = self.stable_offsets.insert((partition, epoch), offset).unwrap_or(offset);
+        if offset < known {
+            return Err(format!(
+                "in leader epoch {epoch} the last stable offset decreased from {known} to {offset}"
+            ));
+        }
+        Ok(())
     }
 
     /// Checks the offsets in a leader's fetch response. Each consumer is checked separately, because responses to

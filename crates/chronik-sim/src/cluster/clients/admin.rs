@@ -204,13 +204,15 @@ impl Admin {
             OUTPUT_TOPIC => OUTPUT_PARTITIONS,
             _ => self.partition_count,
         };
+        let own_configs = self.topic_configs.get(&name).cloned().unwrap_or_default();
+        context.checkers.configures(&name, &own_configs);
         // A compacted topic would refuse dead letters without a key.
         let queue_configs = [("errors.deadletterqueue.group.enable", "true"), ("cleanup.policy", "delete")];
         let configs = queue_configs
             .into_iter()
             .filter(|_| name == DEAD_LETTER_TOPIC)
             .map(|(name, value)| (name, value.to_owned()))
-            .chain(self.topic_configs.get(&name).cloned().unwrap_or_default())
+            .chain(own_configs)
             .map(|(name, value)| CreatableTopicConfig { name: name.to_owned(), value: Some(value) });
         let is_late = name == SCHEMAS_TOPIC && context.bug == Some(PlantedBug::UploadSchemasLate);
         let late =
@@ -236,6 +238,7 @@ impl Admin {
         if let Some(remote) = self.remote.as_ref().filter(|it| it.alters_tiering && context.rng.chance(50)) {
             let configs = remote.random_change(context.rng);
             context.trace.record(format_args!("{} setting {configs:?} on {name}", context.now_ms));
+            context.checkers.configures(&name, &configs);
             return self.set_configs(context, (TOPIC_RESOURCE, name), configs, RequestKind::Alter);
         }
         let node = context.any_node();
@@ -366,9 +369,9 @@ impl Admin {
         match context.bug {
             Some(PlantedBug::DeleteUnrequested) => {}
             Some(PlantedBug::DeleteElsewhere) => {
-                context.checkers.deletes_before(name, key.partition + 1, offset);
+                context.checkers.deletes_records(name, key.partition + 1, offset);
             }
-            _ => context.checkers.deletes_before(name, key.partition, offset),
+            _ => context.checkers.deletes_records(name, key.partition, offset),
         }
         let request = DeleteRecordsRequest {
             topics: vec![DeleteRecordsTopic {

@@ -1,10 +1,8 @@
 //! A client that commits increasing offsets and fetches them back.
 //!
-//! It is the only client of its group, and commits without joining. A fetched offset must therefore be its last
-//! acknowledged commit, or a commit with an unknown outcome: a delayed request can take effect at any time.
+//! It is the only client of its group, and commits without joining.
 
-use std::collections::BTreeSet;
-
+use chronik_history::{Operation, Outcome};
 use chronik_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -14,7 +12,7 @@ use chronik_protocol::messages::{
 };
 use chronik_types::ErrorCode;
 
-use super::Context;
+use super::{Context, group_offset};
 use crate::cluster::checkers::Rule;
 use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
@@ -39,10 +37,6 @@ pub(in crate::cluster) struct Committer {
     in_flight: Option<(u64, RequestKind)>,
     next_token: u64,
     next_offset: i64,
-    /// The last acknowledged offset.
-    acknowledged: Option<i64>,
-    /// The offsets of commits with an unknown outcome.
-    unknown: BTreeSet<i64>,
     /// Whether a commit has been acknowledged, which proves that the topic exists.
     knows_topic: bool,
     is_finishing: bool,
@@ -59,8 +53,6 @@ impl Committer {
             in_flight: None,
             next_token: 1,
             next_offset: 1,
-            acknowledged: None,
-            unknown: BTreeSet::new(),
             knows_topic: false,
             is_finishing: false,
             is_confirmed: false,
@@ -127,7 +119,7 @@ impl Committer {
             }],
             ..OffsetCommitRequest::default()
         };
-        self.unknown.insert(offset);
+        context.attempt(token, Operation::CommitOffset(group_offset(&self.group, 0, offset), None));
         // Coordinators hold a commit for up to five seconds.
         context.call_with_timeout(coordinator, COMMIT_VERSION, &request, token, 2_500);
         self.in_flight = Some((token, RequestKind::Commit(offset)));
@@ -151,8 +143,7 @@ impl Committer {
                         context
                             .trace
                             .record(format_args!("{} {} committed {offset}", context.now_ms, self.group));
-                        self.acknowledged = Some(offset);
-                        self.unknown.remove(&offset);
+                        context.conclude(Outcome::Success);
                     }
                     error => {
                         context.trace.record(format_args!(
@@ -201,12 +192,7 @@ impl Committer {
         if context.bug == Some(PlantedBug::ForgetCommits) && committed > 3 {
             committed -= 3;
         }
-        let is_last = committed == self.acknowledged.unwrap_or(-1);
-        if !is_last && !self.unknown.contains(&committed) {
-            let text =
-                format!("group {} committed {:?}, but fetched {committed}", self.group, self.acknowledged);
-            context.checkers.report(Rule::Commits, text);
-        }
+        context.observe(Operation::FetchOffset(group_offset(&self.group, 0, committed)));
         self.is_confirmed = self.is_finishing;
     }
 }

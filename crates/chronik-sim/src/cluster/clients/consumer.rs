@@ -1,10 +1,10 @@
-//! A consumer that reads every partition of its topics from the beginning, tracking its own positions (`assign`). It
-//! verifies each record against earlier acknowledgements and reads. One consumer runs during the faults. A second
-//! starts after them, and must read the same records.
+//! A consumer that reads every partition of its topics from the beginning, tracking its own positions (`assign`). One
+//! consumer runs during the faults. A second starts after them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use chronik_history::{Operation, Outcome};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -48,8 +48,8 @@ pub(in crate::cluster) struct Consumer {
     in_flight: BTreeMap<u64, (usize, RequestKind)>,
     /// The end of each partition's backoff.
     not_before_ms: BTreeMap<PartitionKey, u64>,
-    /// The partitions whose position was out of range, with that position.
-    out_of_range: BTreeMap<PartitionKey, i64>,
+    /// The partitions whose position was out of range, with that position and the start of its fetch.
+    out_of_range: BTreeMap<PartitionKey, (i64, u64)>,
     next_token: u64,
 }
 
@@ -243,7 +243,7 @@ impl Consumer {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => {
                 context.trace.record(format_args!("{} {key}: {position} is out of range", context.now_ms));
-                self.out_of_range.insert(key, position);
+                self.out_of_range.insert(key, (position, context.request.sent_ms));
                 self.back_off(context, key);
                 return;
             }
@@ -327,49 +327,36 @@ impl Consumer {
         high_watermark: i64,
     ) {
         // An old partition has no records before its first offset, which an early checkpoint does not know yet.
-        let mut expected = position.max(context.checkers.first_offset(key));
-        for (offset, value) in &read.values {
-            if self.is_compacted && expected < *offset {
-                context.checkers.skips(key, expected, *offset);
-                expected = *offset;
-            }
+        let first = position.max(context.checkers.first_offset(key));
+        let (mut expected, mut count) = (first, 0);
+        for (offset, _) in &read.values {
             // A bit flipped in a base offset, which the checksum does not cover.
             if *offset != expected && context.checkers.attribute_to_flip() {
                 let text = format!("expected offset {expected}, but read {offset}");
                 context.trace.record(format_args!("{} {key}: {text}", context.now_ms));
-                self.back_off(context, key);
-                return;
-            }
-            // An unclean election may have lost the first records.
-            if expected < *offset && context.checkers.attribute_to_loss(key) {
-                expected = *offset;
-            }
-            if *offset != expected {
-                let text = format!("{key}: expected offset {expected}, but read {offset}");
-                context.checkers.report(Rule::Skips, text);
-                self.back_off(context, key);
-                return;
+                break;
             }
             if high_watermark <= *offset {
                 let text =
                     format!("{key}: offset {offset} was read, but the high watermark is {high_watermark}");
                 context.checkers.report(Rule::Watermarks, text);
-                self.back_off(context, key);
-                return;
+                break;
             }
-            context.checkers.read(key, *offset, *value);
-            context.counts.read += 1;
-            expected += 1;
+            (expected, count) = (expected.max(offset + 1), count + 1);
         }
-        if self.is_compacted && expected < read.next_offset {
-            context.checkers.skips(key, expected, read.next_offset);
-            expected = read.next_offset;
-        } else if expected < read.next_offset
-            && context.checkers.attribute_to_gap(key, expected..read.next_offset)
+        context.counts.read += count as u64;
+        if count < read.values.len() {
+            context.fetched(key, first..expected, &read.values[..count], false);
+            self.back_off(context, key);
+            return;
+        }
+        // An empty batch stands for offsets that compaction has removed, or that all replicas have lost.
+        if expected < read.next_offset
+            && (self.is_compacted || context.checkers.attribute_to_gap(key, expected..read.next_offset))
         {
-            // An empty batch stands for offsets that all replicas have lost.
             expected = read.next_offset;
         }
+        context.fetched(key, first..expected, &read.values, false);
         context.trace.record(format_args!("{} read {key} from {position} to {expected}", context.now_ms));
         self.positions.insert(key, expected);
     }
@@ -386,22 +373,16 @@ impl Consumer {
             self.back_off(context, key);
             return;
         }
-        let Some(position) = self.out_of_range.remove(&key) else { return };
-        if part.offset <= position && !context.checkers.attribute_to_loss(key) {
+        let Some((position, sent_ms)) = self.out_of_range.remove(&key) else { return };
+        if position < part.offset {
+            context.observe(Operation::StartOffset(key.into(), part.offset));
+        } else {
+            context.checkers.record(sent_ms, Outcome::Success, Operation::OutOfRange(key.into(), position));
             // As in Kafka, the log start offset is persisted only with the next checkpoint, so a power loss can bring
-            // deleted records back.
-            if !context.checkers.may_start_at(key, position + 1) {
-                let text = format!(
-                    "{key}: {position} is out of range although the log starts at {}: consumed records were lost",
-                    part.offset
-                );
-                context.checkers.report(Rule::Skips, text);
+            // deleted records back. The consumer starts over only if the log may have become shorter.
+            if !context.checkers.attribute_to_loss(key) {
+                return;
             }
-            return;
-        }
-        if !context.checkers.may_start_at(key, part.offset) {
-            let text = format!("{key} starts at {}, beyond any requested deletion", part.offset);
-            context.checkers.report_unless_lost(key, Rule::Skips, text);
         }
         self.positions.insert(key, part.offset);
     }

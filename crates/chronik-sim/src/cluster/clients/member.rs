@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use chronik_history::{GroupOffset, Operation, Outcome};
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::leave_group_request::MemberIdentity;
 use chronik_protocol::messages::offset_commit_request::{
@@ -21,7 +22,7 @@ use chronik_protocol::messages::{
 };
 use chronik_types::ErrorCode;
 
-use super::{Context, IDLE_MS};
+use super::{Context, IDLE_MS, group_offset};
 use crate::cluster::checkers::Rule;
 use crate::cluster::network::Response;
 use crate::cluster::planted_bugs::PlantedBug;
@@ -316,13 +317,17 @@ impl Member {
             }],
             ..OffsetCommitRequest::default()
         };
-        context.checkers.commits(GROUP, self.generation, partition, offset);
+        context.attempt(token, Operation::CommitOffset(self.group_offset(partition, offset), None));
         if let Stage::Assigned { positions } = &mut self.stage {
             positions.insert(partition, Some(offset));
         }
         context.call_with_timeout(coordinator, COMMIT_VERSION, &request, token, COMMIT_TIMEOUT_MS);
         let newest_before = context.checkers.newest_generation(GROUP);
         RequestKind::Commit { partition, offset, generation: self.generation, newest_before }
+    }
+
+    fn group_offset(&self, partition: i32, offset: i64) -> GroupOffset {
+        GroupOffset { generation: self.generation, ..group_offset(GROUP, partition, offset) }
     }
 
     fn reset(&mut self) {
@@ -366,6 +371,7 @@ impl Member {
                 if error == ErrorCode::None {
                     let generation = reported_generation(context, generation);
                     self.knows_topic = true;
+                    context.conclude(Outcome::Success);
                     context.checkers.group_committed(GROUP, generation, newest_before, partition, offset);
                     self.confirm();
                 } else {
@@ -454,7 +460,7 @@ impl Member {
                 if is_old && offset > 3 {
                     offset -= 3;
                 }
-                context.checkers.group_fetched(GROUP, self.generation, partition, offset);
+                context.observe(Operation::FetchOffset(self.group_offset(partition, offset)));
                 if let Stage::Assigned { positions } = &mut self.stage {
                     positions.insert(partition, Some(offset));
                 }

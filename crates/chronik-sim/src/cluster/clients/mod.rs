@@ -13,12 +13,15 @@ mod scanner;
 mod share;
 mod transactor;
 
+use std::ops::Range;
+
 use bytes::Bytes;
+use chronik_history::{GroupOffset, Operation, Outcome};
 use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, Message};
 use chronik_types::NodeId;
 
-use super::checkers::Checkers;
+use super::checkers::{Checkers, PartitionKey, Request, Value};
 use super::counts::Counts;
 use super::network::Response;
 use super::plan::Plan;
@@ -32,11 +35,11 @@ pub(super) use committer::Committer;
 pub(super) use consumer::Consumer;
 pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, POLITE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
 pub(super) use producer::Producer;
-pub(super) use read_committed::ReadCommittedConsumer;
+pub(super) use read_committed::{ReadCommittedConsumer, visible_records};
 pub(super) use registry::RegistryClient;
 pub(super) use scanner::{Scanner, is_abort_marker};
 pub(super) use share::{ShareConsumer, ShareMonitor};
-pub(super) use transactor::{Attempt, OUTPUT_PARTITIONS, OUTPUT_TOPIC, TIMEOUT_MS, Transactor};
+pub(super) use transactor::{OUTPUT_TOPIC, TIMEOUT_MS, Transactor};
 
 /// The default request timeout, after which a client closes the connection.
 const REQUEST_TIMEOUT_MS: u64 = 1_500;
@@ -55,8 +58,16 @@ pub(super) enum Action {
     Wake { at_ms: u64 },
 }
 
+/// A group's offset in a partition of the topic `kept`.
+pub(super) fn group_offset(group: &str, index: i32, offset: i64) -> GroupOffset {
+    GroupOffset { group: group.to_owned(), index, generation: 0, offset }
+}
+
 /// The parts of the world that a client can use.
 pub(super) struct Context<'a> {
+    pub(super) client: usize,
+    /// The request whose response is being delivered.
+    pub(super) request: Request,
     pub(super) now_ms: u64,
     pub(super) node_count: usize,
     pub(super) first_correlation_id: i32,
@@ -82,12 +93,40 @@ impl Context<'_> {
         token: u64,
         timeout_ms: u64,
     ) {
+        self.checkers.sent((self.client, token), None);
         let correlation_id =
             self.first_correlation_id.wrapping_add(i32::try_from(token & 0x7fff_ffff).unwrap_or(0));
         match encode_request(correlation_id, Some("simulated"), request, version) {
             Ok(frame) => self.actions.push(Action::Call { node, frame, token, timeout_ms }),
             Err(error) => self.checkers.defect(&format!("{} v{version} cannot be encoded: {error}", M::NAME)),
         }
+    }
+
+    /// Records a write that the request with this token makes. Its outcome is unknown until [`Self::conclude`].
+    pub(super) fn attempt(&mut self, token: u64, operation: Operation) {
+        self.checkers.sent((self.client, token), Some(operation));
+    }
+
+    /// Records the outcome of the writes whose response is being delivered.
+    pub(super) fn conclude(&mut self, outcome: Outcome) {
+        self.checkers.conclude(&self.request, outcome);
+    }
+
+    /// Records what the response that is being delivered shows.
+    pub(super) fn observe(&mut self, operation: Operation) {
+        self.checkers.record(self.request.sent_ms, Outcome::Success, operation);
+    }
+
+    /// Records the records of a fetch response. A consumer that skips none gives the offsets that it has passed.
+    pub(super) fn fetched(
+        &mut self,
+        key: PartitionKey,
+        offsets: Range<i64>,
+        records: &[(i64, Value)],
+        is_read_committed: bool,
+    ) {
+        let read = self.checkers.received(key, offsets, records, is_read_committed);
+        self.observe(Operation::Fetch(read));
     }
 
     pub(super) fn wake_in(&mut self, pause_ms: u64) {
@@ -97,7 +136,13 @@ impl Context<'_> {
     /// Decodes a response. Returns `None` if the request failed or the response is invalid.
     pub(super) fn read<M: Message>(&mut self, received: Option<&Response>, version: i16) -> Option<M> {
         match decode_response::<M>(&received?.frame.slice(4.min(received?.frame.len())..), version) {
-            Ok((_, message)) => Some(message),
+            Ok((_, mut message)) => {
+                if let Some(bug) = self.bug {
+                    bug.client_response(received?.node, &mut message);
+                }
+                self.checkers.leaders_named(self.request.sent_ms, &message);
+                Some(message)
+            }
             Err(error) => {
                 self.checkers.defect(&format!("{} v{version} cannot be decoded: {error}", M::NAME));
                 None
@@ -221,6 +266,7 @@ impl Client {
 
     /// Delivers a response, or `None` if the request failed.
     pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<Response>) {
+        context.request = context.checkers.ended((context.client, token));
         let received = received.as_ref();
         match self {
             Self::Admin(admin) => admin.on_response(context, token, received),

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use chronik_history::{Delivery, Operation, Outcome};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
@@ -39,6 +40,8 @@ struct Batch {
     created_at_ms: u64,
     /// The token of its request, if it is in flight.
     sent: Option<u64>,
+    /// Only a planted bug repeats a batch with `acks=1`, and it does so without the client's knowledge.
+    was_sent: bool,
 }
 
 /// The unacknowledged batches of one partition.
@@ -227,6 +230,7 @@ impl Producer {
                 base_sequence,
                 created_at_ms: context.now_ms,
                 sent: None,
+                was_sent: false,
             });
         }
     }
@@ -271,6 +275,17 @@ impl Producer {
                 let Some(records) = encode(context, batch, producer, self.names == [KEYS_TOPIC]) else {
                     return;
                 };
+                let is_retry = std::mem::replace(&mut batch.was_sent, true);
+                if self.is_strict || !is_retry {
+                    let delivery = if self.is_strict { Delivery::Idempotent } else { Delivery::Plain };
+                    let size_bytes = records.len().div_ceil(batch.values.len());
+                    for value in &batch.values {
+                        context.attempt(
+                            token,
+                            Operation::Produce(value.produce(partition, delivery, size_bytes)),
+                        );
+                    }
+                }
                 let is_misdirected = context.bug == Some(PlantedBug::WriteToAnotherTopic);
                 let mut others =
                     self.routing.topics.values().map(|topic| topic.id).filter(|id| *id != topic_id);
@@ -353,16 +368,24 @@ impl Producer {
         if position == 0 {
             queue.is_blocked = error == ErrorCode::LeaderNotAvailable;
         }
-        let first = queue.batches[position].values.first();
         let partition = PartitionKey { topic: key.0, partition: key.1 };
         let is_rejected = matches!(error, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
             && position == 0;
-        let was_deleted = is_rejected
-            && first.is_some_and(|value| {
-                context.checkers.is_deleted_value(partition, *value)
-                    || context.checkers.may_be_compacted(partition, *value)
-                    || context.checkers.is_skipped_value(partition, *value)
-            });
+        let is_hidden = !is_strict && context.bug == Some(PlantedBug::ReportStoredAsRefused);
+        // After other errors, such as a change of the leader, the batch may be in the log.
+        if is_hidden
+            || matches!(
+                error,
+                ErrorCode::NotEnoughReplicas
+                    | ErrorCode::OutOfOrderSequenceNumber
+                    | ErrorCode::UnknownProducerId
+            )
+        {
+            context.conclude(Outcome::Refusal);
+        }
+        if is_rejected {
+            context.checkers.conclude_out_of_sequence(&context.request);
+        }
         match error {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
                 queue.is_known = true;
@@ -378,12 +401,19 @@ impl Producer {
                         batch.values.len(),
                         batch.values.first().map_or(0, |value| value.number)
                     ));
+                    context.checkers.conclude_stored(&context.request, offset);
                     context.checkers.acknowledged(key, offset, &batch.values);
                 }
                 if self.is_pipelining {
                     for earlier in queue.batches.drain(..position) {
                         context.counts.acknowledged += earlier.values.len() as u64;
-                        context.checkers.acknowledged(partition, -1, &earlier.values);
+                        for value in earlier.values {
+                            context.observe(Operation::Produce(value.produce(
+                                key.1,
+                                Delivery::Idempotent,
+                                0,
+                            )));
+                        }
                     }
                 }
                 return;
@@ -399,18 +429,10 @@ impl Producer {
                 (self.id, self.queues, self.sent) = Default::default();
                 return;
             }
-            // The batch was appended earlier, and has since been deleted, compacted away or skipped by a replica.
-            _ if was_deleted => {
+            // The leader has forgotten that it has stored this batch. The application sees an unknown outcome.
+            _ if is_rejected => {
                 queue.batches.remove(position);
                 return;
-            }
-            _ if is_rejected => {
-                let text = format!(
-                    "producer {} was rejected with {error} in partition {} of {}, although all earlier \
-                     batches were acknowledged (sequence {})",
-                    self.number, key.1, key.0, queue.batches[position].base_sequence
-                );
-                context.checkers.report(Rule::Order, text);
             }
             // Retriable errors. The first two clear once the earlier batches are retried.
             ErrorCode::OutOfOrderSequenceNumber

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
-use chronik_protocol::records::{BatchIter, ControlType, EndTxnMarker, RecordIter};
+use chronik_protocol::records::{BatchIter, RecordIter};
 use chronik_types::{ErrorCode, LeaderEpoch};
 
-use super::Context;
 use super::routing::Routing;
-use super::transactor::{Attempt, OUTPUT_PARTITIONS, OUTPUT_TOPIC};
-use crate::cluster::checkers::{Rule, Value};
+use super::transactor::{OUTPUT_PARTITIONS, OUTPUT_TOPIC};
+use super::{Context, is_abort_marker};
+use crate::cluster::checkers::{Checkers, PartitionKey, Rule, Value};
 use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
 use crate::cluster::planted_bugs::PlantedBug;
@@ -27,7 +27,7 @@ pub(in crate::cluster) struct ReadCommittedConsumer {
     routing: Routing,
     positions: BTreeMap<i32, i64>,
     /// The single fetch in flight: its token, partition and leader epoch.
-    in_flight: Option<(u64, i32, LeaderEpoch)>,
+    in_flight: Option<(u64, PartitionKey, LeaderEpoch)>,
     next_partition: i32,
     next_token: u64,
 }
@@ -97,7 +97,7 @@ impl ReadCommittedConsumer {
         let token = self.next_token;
         self.next_token += 1;
         context.call(node, VERSION, &request, token);
-        self.in_flight = Some((token, partition, leader.epoch));
+        self.in_flight = Some((token, PartitionKey { topic: topic.id, partition }, leader.epoch));
     }
 
     pub(super) fn on_response(&mut self, context: &mut Context<'_>, token: u64, received: Option<&Response>) {
@@ -105,8 +105,7 @@ impl ReadCommittedConsumer {
             self.routing.on_response(context, received);
             return;
         }
-        let Some((_, partition, epoch)) = self.in_flight.take_if(|(in_flight, ..)| *in_flight == token)
-        else {
+        let Some((_, key, epoch)) = self.in_flight.take_if(|(in_flight, ..)| *in_flight == token) else {
             return;
         };
         let response = context.read::<FetchResponse>(received, VERSION);
@@ -119,80 +118,78 @@ impl ReadCommittedConsumer {
             return;
         };
         apply_planted_bug(context, &mut data);
-        let checked = if LeaderEpoch::NONE < epoch {
-            context.checkers.stable_offset(partition, epoch, data.last_stable_offset)
-        } else {
-            Ok(())
-        };
-        if let Err(text) = checked.and_then(|()| self.on_records(context, partition, &data)) {
-            context.checkers.report(Rule::Transactions, format!("{OUTPUT_TOPIC}-{partition}: {text}"));
+        if let Err(text) = self.on_records(context, key, epoch, &data) {
+            context.checkers.report(Rule::Transactions, format!("{OUTPUT_TOPIC}-{}: {text}", key.partition));
         }
     }
 
     fn on_records(
         &mut self,
         context: &mut Context<'_>,
-        partition: i32,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
         data: &PartitionData,
     ) -> Result<(), String> {
-        let Some(records) = &data.records else { return Ok(()) };
-        let position = self.position(partition);
-        let mut next_offset = position;
-        let mut aborts: Vec<(i64, i64)> = data
-            .aborted_transactions
-            .iter()
-            .flatten()
-            .map(|aborted| (aborted.first_offset, aborted.producer_id))
-            .collect();
-        aborts.sort_unstable();
-        let mut aborted = BTreeSet::new();
-        for batch in BatchIter::new(records) {
-            let Ok(batch) = batch else { break };
-            // Fetch a corrupt batch again.
-            if batch.header.check_crc(batch.bytes).is_err() {
-                break;
+        if LeaderEpoch::NONE < epoch {
+            context.checkers.stable_offset(key.partition, epoch, data.last_stable_offset)?;
+        }
+        let position = self.position(key.partition);
+        let (records, next_offset) = visible_records(context.checkers, data, position)?;
+        if position < next_offset {
+            context.fetched(key, position..next_offset, &records, true);
+        }
+        context.counts.read += records.len() as u64;
+        self.positions.insert(key.partition, next_offset);
+        match records.last().filter(|(offset, _)| data.last_stable_offset <= *offset) {
+            Some((offset, _)) => Err(format!(
+                "offset {offset} is visible, but the last stable offset is {}",
+                data.last_stable_offset
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The records of a response that `read_committed` shows from `position` on, and the next position. It stops before a
+/// corrupt batch, which is then fetched again.
+pub(in crate::cluster) fn visible_records(
+    checkers: &mut Checkers,
+    data: &PartitionData,
+    position: i64,
+) -> Result<(Vec<(i64, Value)>, i64), String> {
+    let (mut visible, mut next_offset) = (Vec::new(), position);
+    let mut aborts = data.aborted_transactions.clone().unwrap_or_default();
+    let mut aborted = BTreeSet::new();
+    for batch in BatchIter::new(data.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
+        let is_intact = batch.header.check_crc(batch.bytes).is_ok();
+        let Some(last_offset) = batch.header.last_offset().filter(|_| is_intact) else { break };
+        let (base, end) = (batch.header.base_offset.get(), last_offset.get() + 1);
+        // The checksum does not cover the base offset.
+        let is_next = base == next_offset || next_offset == position && (base..end).contains(&position);
+        if !is_next && checkers.attribute_to_flip() {
+            break;
+        }
+        aborted
+            .extend(aborts.extract_if(.., |abort| abort.first_offset < end).map(|abort| abort.producer_id));
+        let producer = batch.header.producer_id.get();
+        next_offset = next_offset.max(end);
+        if batch.header.attributes.is_control() {
+            if is_abort_marker(batch.bytes) {
+                aborted.remove(&producer);
             }
-            let Some(last_offset) = batch.header.last_offset() else { break };
-            let producer = batch.header.producer_id.get();
-            while let Some((_, producer)) = aborts.first().filter(|(first, _)| *first <= last_offset.get()) {
-                aborted.insert(*producer);
-                aborts.remove(0);
-            }
+        } else if !aborted.contains(&producer) {
             let mut records =
                 RecordIter::new(batch.bytes, INFLATED_BYTES_MAX).map_err(|error| error.to_string())?;
             while let Some(record) = records.next_record().map_err(|error| error.to_string())? {
-                if batch.header.attributes.is_control() {
-                    let marker = EndTxnMarker::from_record(&record).map_err(|error| error.to_string())?;
-                    if marker.is_some_and(|marker| marker.control_type == ControlType::Abort) {
-                        aborted.remove(&producer);
-                    }
-                    continue;
-                }
-                let offset = record.offset.get();
-                if offset < position || aborted.contains(&producer) {
-                    continue;
-                }
-                if data.last_stable_offset <= offset {
-                    return Err(format!(
-                        "offset {offset} is visible, but the last stable offset is {}",
-                        data.last_stable_offset
-                    ));
-                }
                 let value = record
                     .value
                     .and_then(Value::decode)
                     .ok_or("a record has a value that no producer wrote")?;
-                if let Err(text) = context.checkers.attempt_is_read(partition, Attempt::of(value)) {
-                    context.checkers.report_unless_output_lost(format!("{OUTPUT_TOPIC}-{partition}: {text}"));
-                    return Ok(());
-                }
-                context.counts.read += 1;
+                visible.extend((position <= record.offset.get()).then_some((record.offset.get(), value)));
             }
-            next_offset = next_offset.max(last_offset.get() + 1);
         }
-        self.positions.insert(partition, next_offset);
-        Ok(())
     }
+    Ok((visible, next_offset))
 }
 
 /// Applies a planted bug to a fetch response.

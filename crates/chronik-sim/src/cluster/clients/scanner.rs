@@ -291,7 +291,7 @@ impl Scan {
                 if let Some(value) =
                     record.1.value.as_deref().and_then(Value::decode).filter(|_| self.name.starts_with('t'))
                 {
-                    context.checkers.read(self.key, record.0, value);
+                    context.fetched(self.key, 0..0, &[(record.0, value)], false);
                 }
                 context.counts.read += 1;
             }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use chronik_history::{Delivery, Operation, Outcome};
 use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -23,8 +24,8 @@ use chronik_protocol::messages::{
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 
-use super::Context;
 use super::routing::Routing;
+use super::{Context, group_offset};
 use crate::cluster::checkers::{Rule, Value};
 use crate::cluster::network::Response;
 use crate::cluster::node::START_MS;
@@ -34,7 +35,7 @@ use crate::cluster::planted_bugs::PlantedBug;
 /// The output topic, which is never deleted.
 pub(in crate::cluster) const OUTPUT_TOPIC: &str = "copies";
 /// The number of partitions of the output topic.
-pub(in crate::cluster) const OUTPUT_PARTITIONS: i32 = 3;
+pub(super) const OUTPUT_PARTITIONS: i32 = 3;
 /// The topic whose offsets are committed.
 const SOURCE: &str = "kept";
 const ROUTING: u64 = 0;
@@ -73,26 +74,27 @@ enum Step {
 }
 
 /// The content that a transaction writes: a number, and the attempt to commit it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cluster) struct Attempt {
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
     /// The transactional id, as a number.
-    pub(in crate::cluster) id: u32,
-    pub(in crate::cluster) number: u64,
-    /// Distinguishes the attempts of all producers with this transactional id.
-    pub(in crate::cluster) serial: u64,
+    id: u32,
+    number: u64,
+    /// Distinguishes the attempts of all producers.
+    serial: u64,
 }
 
 impl Attempt {
-    fn value(self, topic: TopicId) -> Value {
-        Value { producer: self.id, number: self.number * ATTEMPTS_MAX + self.serial, topic }
+    /// The number of its transaction in the history.
+    fn transaction(self) -> u64 {
+        self.number * ATTEMPTS_MAX + self.serial
     }
 
-    pub(in crate::cluster) fn of(value: Value) -> Self {
-        Self { id: value.producer, number: value.number / ATTEMPTS_MAX, serial: value.number % ATTEMPTS_MAX }
+    fn value(self, topic: TopicId) -> Value {
+        Value { producer: self.id, number: self.transaction(), topic }
     }
 
     /// The partitions that a number is written to.
-    pub(in crate::cluster) fn partitions(number: u64) -> impl Iterator<Item = i32> {
+    fn partitions(number: u64) -> impl Iterator<Item = i32> {
         (0..OUTPUT_PARTITIONS).filter(move |partition| number % 4 != u64::from(partition.unsigned_abs()))
     }
 }
@@ -207,7 +209,6 @@ impl Transactor {
         if self.steps.is_empty() {
             if self.is_finishing {
                 self.is_done = true;
-                context.checkers.transactor_ends(self.id, self.position);
                 return;
             }
             self.plan_transaction(context);
@@ -224,8 +225,8 @@ impl Transactor {
 
     /// The transactional id, producer id and epoch to send in requests.
     fn identity(&self, context: &Context<'_>) -> (String, i64, i16) {
-        let newest = context.checkers.newest_producer(self.id);
-        let taken = newest.filter(|_| context.bug == Some(PlantedBug::TakeNewestEpoch));
+        let is_planted = context.bug == Some(PlantedBug::TakeNewestEpoch);
+        let taken = is_planted.then(|| context.checkers.newest_producer(&self.name())).flatten();
         let (producer_id, producer_epoch) = self.producer.max(taken).unwrap_or((-1, -1));
         (self.name(), producer_id, producer_epoch)
     }
@@ -306,6 +307,9 @@ impl Transactor {
                 context.call_with_timeout(node, ADD_VERSION, &request, token, 2_500);
             }
             (Step::CommitOffsets, Some(node)) => {
+                let committed_offset = i64::try_from(self.position + 1).unwrap_or(0);
+                let offset = group_offset(&transactional_id, 0, committed_offset);
+                context.attempt(token, Operation::CommitOffset(offset, Some(self.attempt().transaction())));
                 let request = TxnOffsetCommitRequest {
                     group_id: transactional_id.clone(),
                     transactional_id,
@@ -314,7 +318,7 @@ impl Transactor {
                     topics: vec![TxnOffsetCommitRequestTopic {
                         name: SOURCE.to_owned(),
                         partitions: vec![TxnOffsetCommitRequestPartition {
-                            committed_offset: i64::try_from(self.position + 1).unwrap_or(0),
+                            committed_offset,
                             ..TxnOffsetCommitRequestPartition::default()
                         }],
                     }],
@@ -324,8 +328,9 @@ impl Transactor {
             }
             (Step::End { commits: committed }, Some(node)) => {
                 let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-                if committed {
-                    context.checkers.attempt_may_commit(self.attempt(), self.producer);
+                if let Some(producer) = self.producer.filter(|_| committed) {
+                    let (id, transaction) = (self.name(), self.attempt().transaction());
+                    context.attempt(token, Operation::CommitTransaction { id, producer, transaction });
                 }
                 context.call_with_timeout(node, self.versions().end, &request, token, 2_500);
             }
@@ -341,6 +346,13 @@ impl Transactor {
             return false;
         };
         let Some(records) = self.records(context, topic_id, partition) else { return false };
+        let (attempt, size_bytes) = (self.attempt(), records.len());
+        let produce = attempt.value(topic_id).produce(
+            partition,
+            Delivery::Transactional(attempt.transaction()),
+            size_bytes,
+        );
+        context.attempt(token, Operation::Produce(produce));
         let request = ProduceRequest {
             transactional_id: Some(self.name()),
             acks: -1,
@@ -434,7 +446,7 @@ impl Transactor {
                     if response.error_code == 0 {
                         let given = (response.producer_id, response.producer_epoch);
                         context.checkers.producer_id(given.0, given.1);
-                        context.checkers.producer_takes_over(self.id, given);
+                        context.observe(Operation::InitTransactions(self.name(), given));
                         self.producer = Some(given);
                     }
                     response.error_code
@@ -447,7 +459,11 @@ impl Transactor {
                     let part = group.topics.first().and_then(|topic| topic.partitions.first());
                     let code = part.map_or(group.error_code, |part| part.error_code);
                     if code == 0 {
-                        let committed = part.map_or(-1, |part| part.committed_offset);
+                        let mut committed = part.map_or(-1, |part| part.committed_offset);
+                        if context.bug == Some(PlantedBug::CountAbortedOffsets) && 0 < self.attempt {
+                            committed = committed.max(self.position.cast_signed() + 1);
+                        }
+                        context.observe(Operation::FetchOffset(group_offset(&self.name(), 0, committed)));
                         self.position = u64::try_from(committed).unwrap_or(0);
                     }
                     code
@@ -475,6 +491,9 @@ impl Transactor {
                 let code = part.map(|part| part.error_code);
                 let is_known = code == Some(ErrorCode::DuplicateSequenceNumber.code());
                 if code == Some(0) || is_known {
+                    context
+                        .checkers
+                        .conclude_stored(&context.request, part.map_or(-1, |part| part.base_offset));
                     *self.sequences.entry(partition).or_default() += 1;
                 }
                 if is_known { Some(0) } else { code }
@@ -488,10 +507,8 @@ impl Transactor {
                 let is_lost = context.bug == Some(PlantedBug::AcknowledgeLostCommits);
                 if response.as_ref().is_some_and(|response| response.error_code == 0) || is_lost {
                     if commits {
-                        context.checkers.attempt_committed(self.attempt());
+                        context.conclude(Outcome::Success);
                         context.counts.acknowledged += 1;
-                    }
-                    if commits || context.bug == Some(PlantedBug::CountAbortedOffsets) {
                         self.position += 1;
                     }
                 }

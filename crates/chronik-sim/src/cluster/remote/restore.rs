@@ -51,6 +51,7 @@ impl World {
         restored.configure_checkers();
         restored.bucket = std::mem::replace(&mut self.bucket, SharedBucket::new(seed));
         restored.checkers.restored_from(&mut self.checkers, &restored.bucket.store);
+        restored.checkers.begin_restored_history(&self.checkers);
         let (restored_count, lost_count) = restored.checkers.registry_restored(&self.checkers);
         self.counts.registry.restored += restored_count;
         self.counts.registry.lost += lost_count;

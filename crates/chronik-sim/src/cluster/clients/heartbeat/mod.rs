@@ -5,13 +5,14 @@ mod protocol;
 
 use std::collections::BTreeMap;
 
+use chronik_history::{Operation, Outcome};
 use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use chronik_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use chronik_types::{ErrorCode, TopicId};
 
-use super::{Context, IDLE_MS, OWNED_PARTITIONS};
+use super::{Context, IDLE_MS, OWNED_PARTITIONS, group_offset};
 use crate::cluster::checkers::{Checkers, Owner, Rule};
 use crate::cluster::direct::commit;
 use crate::cluster::network::Response;
@@ -33,7 +34,7 @@ enum RequestKind {
     Coordinator,
     Heartbeat,
     Fetch { partition: i32 },
-    Commit { partition: i32, offset: usize },
+    Commit { partition: i32, offset: i64 },
 }
 
 pub(in crate::cluster) struct HeartbeatMember {
@@ -135,8 +136,12 @@ impl HeartbeatMember {
             if !self.is_finishing
                 && let Some(&partition) = self.owned.keys().nth(context.rng.index(self.owned.len()))
             {
-                let offset = context.checkers.next_commit(context.now_ms, (group, partition));
-                let offsets = [((TOPIC.to_owned(), partition), i64::try_from(offset).ok()?)].into();
+                let offset = context.checkers.next_commit((group, partition));
+                context.attempt(
+                    self.token,
+                    Operation::CommitOffset(group_offset(group, partition, offset), None),
+                );
+                let offsets = [((TOPIC.to_owned(), partition), offset)].into();
                 let request = OffsetCommitRequest {
                     member_id: self.id(),
                     generation_id_or_member_epoch: self.epoch,
@@ -213,7 +218,7 @@ impl HeartbeatMember {
                 if part.error_code == 0 {
                     let offset = part.committed_offset
                         - i64::from(context.bug == Some(PlantedBug::ForgetOwnerCommits));
-                    context.checkers.owner_fetched(sent_ms, (group, partition), &self.id(), offset);
+                    context.observe(Operation::FetchOffset(group_offset(group, partition, offset)));
                     self.owned.insert(partition, true);
                 }
                 Some(part.error_code)
@@ -227,7 +232,7 @@ impl HeartbeatMember {
                     self.id()
                 ));
                 if code == 0 {
-                    context.checkers.commit_acknowledged(context.now_ms, (group, partition), offset);
+                    context.conclude(Outcome::Success);
                 }
                 Some(code)
             }

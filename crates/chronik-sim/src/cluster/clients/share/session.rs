@@ -232,7 +232,7 @@ impl Session {
             let value = values.get(&offset);
             match value {
                 _ if workload.may_be_corrupt => {}
-                Some(Some(value)) => context.checkers.read(key, offset, *value),
+                Some(Some(value)) => context.fetched(key, 0..0, &[(offset, *value)], false),
                 Some(None) => {}
                 None if workload.is_compacted => {}
                 None => {
