@@ -212,6 +212,7 @@ impl World {
         }) else {
             return;
         };
+        let is_last = matches!(reply, Reply::Last(..));
         let frame = match reply {
             Reply::Response(response) | Reply::Last(response, _) => joined(&response.parts),
             Reply::Nothing => Some(Bytes::new()),
@@ -220,7 +221,8 @@ impl World {
                 None
             }
         };
-        let response = frame.map(|frame| Response { frame, image: process.handle.image(), node: stream.to });
+        let response =
+            frame.map(|frame| Response { frame, image: process.handle.image(), node: stream.to, is_last });
         if let Some(slot) = stream.waiting.iter_mut().find(|(waiting, _)| *waiting == request) {
             slot.1 = Some(response);
         }
@@ -237,7 +239,13 @@ impl World {
             let at_ms = at_ms.max(stream.down_at_ms);
             stream.down_at_ms = at_ms;
             match response.flatten() {
-                Some(response) => self.at(at_ms, Event::Response { stream: id, request, response }),
+                Some(response) => {
+                    let is_last = response.is_last;
+                    self.at(at_ms, Event::Response { stream: id, request, response });
+                    if is_last {
+                        self.at(at_ms, Event::Broken { stream: id });
+                    }
+                }
                 None => self.at(at_ms, Event::Broken { stream: id }),
             }
         }

@@ -53,6 +53,8 @@ pub(super) struct Response {
     pub(super) frame: Bytes,
     pub(super) image: Arc<MetadataImage>,
     pub(super) node: usize,
+    /// Whether the node closes the connection after it.
+    pub(super) is_last: bool,
 }
 
 /// A connection.

@@ -54,9 +54,11 @@ enum Library {
     FranzGo,
     /// It prefers a node to which it is connected, and avoids one that has throttled it.
     Java,
+    /// It prefers such a node until the connection closes.
+    Librdkafka,
 }
 
-const LIBRARIES: [Library; 2] = [Library::FranzGo, Library::Java];
+const LIBRARIES: [Library; 3] = [Library::FranzGo, Library::Java, Library::Librdkafka];
 
 /// The metadata cache.
 #[derive(Default)]
@@ -117,6 +119,7 @@ impl Routing {
             |node: &usize| self.throttled_until_ms.get(node).is_some_and(|it| context.now_ms < *it);
         let preferred: Vec<usize> = match library {
             Library::FranzGo => Vec::new(),
+            Library::Librdkafka => self.connected.iter().copied().collect(),
             Library::Java => self.connected.iter().copied().filter(|it| !is_throttled(it)).collect(),
         };
         if preferred.is_empty() { context.any_node() } else { preferred[context.rng.index(preferred.len())] }
@@ -133,6 +136,9 @@ impl Routing {
             .insert(node, context.now_ms + u64::from(response.throttle_time_ms.unsigned_abs()));
         self.connected.insert(node);
         self.learn(response);
+        if received.is_some_and(|it| it.is_last) {
+            self.connected.remove(&node);
+        }
     }
 
     fn learn(&mut self, response: MetadataResponse) {
