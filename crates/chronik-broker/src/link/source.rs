@@ -184,7 +184,8 @@ impl Source {
                 // A broker that is starting may know neither brokers nor topics.
                 Ok(response) if response.brokers.is_empty() => {}
                 Ok(response) => {
-                    self.turn.store(turn, Ordering::Relaxed);
+                    // A broker without a quorum lease sends its clients elsewhere with a throttle time (ADR 98).
+                    self.turn.store(turn + usize::from(0 < response.throttle_time_ms), Ordering::Relaxed);
                     let view = view_of(response, addresses.swap_remove(turn));
                     *self.brokers.lock() = view.brokers.values().take(ADDRESSES_MAX).cloned().collect();
                     return Ok(view);
