@@ -52,11 +52,10 @@ pub enum DoubleFault {
     ///
     /// REPL-2 allows an in-sync replica that was truncated to lag.
     EarlierCopyLeads,
-    /// The followers have not fetched some records when their leader loses their segment.
+    /// The followers of a mirror have not fetched some records when their leader loses their segment.
     ///
-    /// If that leader accepts the loss of only uncommitted records, the history ends, because it takes their retries for
-    /// duplicates. A mirror's ends if its leader is alone in the ISR while it has the gap, because the link truncates
-    /// committed records to copy them again.
+    /// The history ends if that leader is alone in the ISR while it has the gap, because the link truncates committed
+    /// records to copy them again.
     UnreplicatedGap,
     /// Tiering is turned off, and on again before a stalled leader has recorded that.
     ///
@@ -143,7 +142,7 @@ impl DoubleFault {
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::UndoneRemoval => plan.cuts_power,
             Self::EarlierCopyLeads => plan.link.is_some(),
-            Self::UnreplicatedGap => plan.deletes_files,
+            Self::UnreplicatedGap => plan.deletes_files && plan.link.is_some(),
             Self::UndoneUntiering | Self::RetryOfSkippedBatch => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,

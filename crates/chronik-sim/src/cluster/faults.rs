@@ -358,7 +358,9 @@ impl World {
                     },
                 )
             });
-            if is_registered && is_in_sync {
+            // Corruption that was not repaired has become a hole.
+            let has_hole = process.logs.logs_with_losses().iter().any(|log| log.hole().is_some());
+            if is_registered && is_in_sync && !has_hole {
                 (node.has_lost, node.has_new_disk, node.lost_file) = (false, false, None);
             }
         }

@@ -111,8 +111,6 @@ struct Damaged {
     topic_id: TopicId,
     /// The other replicas had the records up to here.
     end: Offset,
-    /// The first lost offset, if it is known. A log no longer lists a gap that it has accepted.
-    lost_from: Option<Offset>,
     /// Until then, a running node may not have noticed that an index is missing.
     scrubbed_at_ms: u64,
 }
@@ -260,7 +258,7 @@ impl World {
                 // Few logs have a middle segment, so those are preferred.
                 let weight = segments_of(&self.nodes[node].disk, &name).len().min(WEIGHT_MAX);
                 let (topic_id, end) = (topic.id, Offset::ZERO);
-                let damaged = Damaged { node, name, topic_id, end, lost_from: None, scrubbed_at_ms: 0 };
+                let damaged = Damaged { node, name, topic_id, end, scrubbed_at_ms: 0 };
                 candidates.extend(std::iter::repeat_n(damaged, weight));
             }
         }
@@ -303,11 +301,9 @@ impl World {
         counts.last_in_sync += u64::from(is_last);
         (node.has_lost, node.lost_file) = (true, Some(path.clone()));
         self.checkers.forget_new_replicas(node.id);
-        let base_offset = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).map(Offset);
-        let lost_from = base_offset.filter(|_| segments.contains(&path));
         let is_hidden = is_running && target == Target::OtherFile;
         let scrubbed_at_ms = if is_hidden { self.now_ms + 2 * self.plan.scrub_ms } else { 0 };
-        self.missing.damaged = Some(Damaged { lost_from, scrubbed_at_ms, ..damaged });
+        self.missing.damaged = Some(Damaged { scrubbed_at_ms, ..damaged });
     }
 
     /// Whether the only in-sync replica of a mirror has lost records that were not committed, and that no running
@@ -320,32 +316,6 @@ impl World {
             && state.isr.len() == 1
             && damaged.end < gap.end
             && others.filter_map(|other| damaged.log_on(other)).all(|log| log.log_end_offset() < gap.end)
-    }
-
-    /// Ends the history if a leader has just accepted the loss of records that were not committed when it lost them, and
-    /// that are above every running follower's high watermark. A follower may have some from its last fetch, but not all.
-    /// Called after each event, because the followers then fetch past the gap.
-    pub(super) fn recognize_accepted_gap(&mut self) {
-        let Some(damaged) = &mut self.missing.damaged else { return };
-        let node = &self.nodes[damaged.node];
-        let Some(log) = damaged.log_on(node) else { return };
-        if log.lost_offset_count() == 0 {
-            damaged.lost_from = log.gaps().first().map(|gap| gap.start).or(damaged.lost_from);
-            return;
-        }
-        let Some(from) = damaged.lost_from.take().filter(|from| damaged.end <= *from) else { return };
-        let others = self.nodes.iter().filter(|other| other.id != node.id);
-        let logs: Vec<_> = others.filter_map(|other| damaged.log_on(other)).collect();
-        let gap_end = Offset(from.get().saturating_add_unsigned(log.lost_offset_count()));
-        if logs.iter().all(|log| log.high_watermark() <= from && log.log_end_offset() < gap_end) {
-            let ends: Vec<_> = logs.iter().map(|log| log.log_end_offset().get()).collect();
-            self.trace.record(format_args!(
-                "{} the gap is {from}..{gap_end}, and the followers end at {ends:?}",
-                self.now_ms
-            ));
-            self.checkers.double_faults.recognize(DoubleFault::UnreplicatedGap);
-            self.checkers.is_abandoned = true;
-        }
     }
 
     /// Checks that a replica or the bucket still has the records (LOG-4), and notices the end of the repair.

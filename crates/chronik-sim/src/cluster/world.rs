@@ -226,7 +226,6 @@ impl World {
                 return false;
             }
             self.process_event(event);
-            self.recognize_accepted_gap();
         }
         self.set_time(until_ms.max(self.now_ms));
         self.checkers.is_ok()
