@@ -7,8 +7,8 @@
 //! |---|---|
 //! | all on a follower | hands over once that follower is in the ISR |
 //! | in the bucket | serves them from there, also to its followers, and hands over likewise |
-//! | on no single follower, and a link copies the partition | waits for the link to copy them again |
 //! | on no single follower, and the rest was never committed | hands over to a follower that has reached the gap, sets its later records aside, and truncates them |
+//! | committed, on no single follower, and a link copies the partition | waits for the link to copy them again |
 //! | partly on followers | lets the follower with the most skip the rest, and hands over to it |
 //! | on no replica | accepts the loss, and readers skip the gap |
 //!
@@ -86,7 +86,7 @@ impl Partition {
     }
 
     fn report_lost_from(&self, offset: Offset) {
-        if self.log.count_lost_from(offset) {
+        if !self.is_copied_by_link(&self.services.metadata.image()) && self.log.count_lost_from(offset) {
             let (topic, index) = (&self.topic, self.index);
             tracing::error!(
                 "{topic}-{index} has lost records from offset {offset} on, and no other replica has them"
@@ -94,7 +94,7 @@ impl Partition {
         }
     }
 
-    /// Whether nothing shows that a record from `offset` on was committed. A mirror's records are committed in its source.
+    /// Whether nothing shows that a record from `offset` on was committed.
     fn is_uncommitted_from(&self, image: &MetadataImage, offset: Offset) -> bool {
         let Some(state) = self.state_in(image) else { return false };
         let recovered_end = state.recovery_epoch.map_or(Offset::ZERO, |epoch| self.start_of_epoch(epoch));
@@ -103,9 +103,7 @@ impl Partition {
             let starts = state.replicas.iter().filter_map(|node| leader.replica(*node)?.log_start_offset);
             starts.filter_map(decode_hole_end).any(|hole_end| offset < hole_end)
         });
-        self.high_watermark().max(recovered_end) <= offset
-            && !has_had_more
-            && self.read_only_mirror(image).is_none()
+        self.high_watermark().max(recovered_end) <= offset && !has_had_more
     }
 
     /// Fails the appends that wait for offsets up to the last gap's end, because their records may be lost.
@@ -130,10 +128,12 @@ impl Partition {
         self.read_only_mirror(image).is_some_and(|mirror| mirror.state().is_copying())
     }
 
-    /// On the leader, the awaited offsets, once it is known that no follower has them all.
+    /// On the leader, the awaited offsets, once it is known that no follower has all committed ones.
     pub(crate) fn irreplaceable_offsets(&self) -> Option<Range<Offset>> {
         let awaited = self.awaited_offsets()?;
-        (self.furthest_follower_end(&self.services.metadata.image())? < awaited.end).then_some(awaited)
+        let image = self.services.metadata.image();
+        let kept_end = self.furthest_follower_end(&image)?.max(awaited.start);
+        (kept_end < awaited.end && !self.is_uncommitted_from(&image, kept_end)).then_some(awaited)
     }
 
     /// On the leader, accepts the gaps in committed records once no follower can have more of them than the bucket.
@@ -150,13 +150,14 @@ impl Partition {
         let first = self.first_unavailable(&gaps);
         if let Some((first, last)) = first.zip(gaps.last()).filter(|_| self.log.is_awaiting_repair()) {
             self.fail_lost_appends(image, last.end);
-            let furthest = self.furthest_follower_end(image).filter(|_| !self.is_copied_by_link(image));
-            let Some(kept_end) = furthest.map(|end| end.max(first)) else { return Ok(()) };
+            let Some(kept_end) = self.furthest_follower_end(image).map(|end| end.max(first)) else {
+                return Ok(());
+            };
             if kept_end < last.end && self.is_uncommitted_from(image, kept_end) {
                 self.admit_followers_at(kept_end);
                 return Ok(());
             }
-            if first < kept_end {
+            if first < kept_end || self.is_copied_by_link(image) {
                 return Ok(());
             }
         }

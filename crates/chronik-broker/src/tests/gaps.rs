@@ -4,7 +4,8 @@ use std::path::Path;
 
 use chronik_disk::{Disk as _, OpenMode};
 use chronik_metadata::{
-    FenceBroker, RECOVERY_FORMAT, SetFormatVersion, SetPartitionLeader, UnfenceBroker, UpdateIsr,
+    FenceBroker, LinkImage, MirrorImage, RECOVERY_FORMAT, SetFormatVersion, SetLink, SetMirror,
+    SetPartitionLeader, UnfenceBroker, UpdateIsr,
 };
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
@@ -279,6 +280,34 @@ fn a_leader_that_loses_uncommitted_records_hands_over_and_sets_the_later_ones_as
             [Offset(8)..Offset(10)]
         );
     }
+}
+
+/// Its link would truncate all replicas at the gap's start, although the followers have committed records there.
+#[test]
+fn a_mirror_that_loses_uncommitted_records_hands_over_instead_of_copying_them_again() {
+    let (fixture, _waiting) = leader_with_waiting_requests();
+    let link = LinkImage { name: "old".to_owned(), revision: 1, ..Default::default() };
+    let (topic, topic_id) = ("shared".to_owned(), TOPIC.into());
+    let mirror = MirrorImage { topic, link: link.name.clone(), topic_id, ..Default::default() };
+    apply(&fixture, vec![SetFormatVersion::new(RECOVERY_FORMAT).into()]);
+    apply(
+        &fixture,
+        vec![SetLink { link, ..Default::default() }.into(), SetMirror { mirror, removes: false }.into()],
+    );
+    empty_segment(&fixture, 6);
+    replica_fetch(&fixture, 2, 7, 0);
+    replica_fetch(&fixture, 3, 6, 0);
+    assert_eq!(settle(&fixture), (1, vec![1]));
+    let partition = fixture.partition("shared", 0);
+    assert!(partition.awaited_offsets().is_some());
+    assert_eq!(partition.irreplaceable_offsets(), None);
+
+    apply(&fixture, vec![UnfenceBroker::new(NodeId(2), None).into()]);
+    replica_fetch(&fixture, 2, 7, 0);
+    assert_eq!(settle(&fixture), (2, vec![2]));
+    apply_response(&fixture, empty_response(partition.leader_epoch().get(), 6, 6));
+    assert_eq!((offsets(&fixture), partition.log().lost_offset_count()), ((0, 6), 0));
+    assert!(fixture.broker.partitions.set_aside_files().is_empty());
 }
 
 #[test]
