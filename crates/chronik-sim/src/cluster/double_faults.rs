@@ -47,11 +47,6 @@ pub enum DoubleFault {
     /// If the leader's log starts after that transaction, it may stay open on a follower, or have another outcome
     /// there.
     LostMarker,
-    /// A link copies a compacted partition again, or skips records that its source has deleted, and a follower that still
-    /// has the earlier copy is elected.
-    ///
-    /// REPL-2 allows an in-sync replica that was truncated to lag.
-    EarlierCopyLeads,
     /// The followers of a mirror have not fetched some records when their leader loses their segment.
     ///
     /// The history ends if that leader is alone in the ISR while it has the gap, because the link truncates committed
@@ -108,12 +103,11 @@ pub enum DoubleFault {
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 16] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
         Self::LostMarker,
-        Self::EarlierCopyLeads,
         Self::UnreplicatedGap,
         Self::UndoneUntiering,
         Self::LostFirstSegments,
@@ -141,7 +135,6 @@ impl DoubleFault {
             | Self::DiscardedLaggingLog => has_mistake,
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::UndoneRemoval => plan.cuts_power,
-            Self::EarlierCopyLeads => plan.link.is_some(),
             Self::UnreplicatedGap => plan.deletes_files && plan.link.is_some(),
             Self::UndoneUntiering | Self::RetryOfSkippedBatch => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
@@ -160,7 +153,6 @@ impl DoubleFault {
             | Self::UndoneRemoval
             | Self::DiscardedLaggingLog
             | Self::UnreadableManifest
-            | Self::EarlierCopyLeads
             | Self::UnreplicatedGap
             | Self::UndoneUntiering => 2,
             Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,

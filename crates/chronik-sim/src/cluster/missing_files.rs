@@ -263,7 +263,7 @@ impl World {
             }
         }
         let chosen = candidates.get(self.missing.rng.index(candidates.len()))?;
-        // An empty mirror skips to its source's start before its followers do (ADR 61).
+        // The replicas of an empty mirror skip to its source's start independently (ADR 105).
         let committed_end = |log: Arc<Log>| {
             let is_empty = chosen.is_mirror(&image) && log.high_watermark() <= log.retained_start_offset();
             if is_empty { Offset::ZERO } else { log.high_watermark() }

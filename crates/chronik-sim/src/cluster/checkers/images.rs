@@ -29,6 +29,12 @@ impl Checkers {
             );
             self.report(Rule::Images, text);
         }
+        let key = PartitionKey { topic, partition: index.get() };
+        if let Some(resets) = image.mirror_resets(key.into())
+            && self.partitions.range((topic, index, partition_epoch)..=(topic, index, i32::MAX)).count() == 1
+        {
+            self.mirror_resets.insert(key, resets.clone());
+        }
         let before =
             self.partitions.range((topic, index, i32::MIN)..(topic, index, partition_epoch)).next_back();
         let what = if !state.isr.iter().all(|member| state.replicas.contains(member)) {
@@ -50,7 +56,7 @@ impl Checkers {
         };
         let assigned = before.filter(|(_, before)| !before.replicas.is_empty());
         if state.leader.zip(assigned).is_some_and(|(leader, (_, before))| !before.isr.contains(&leader)) {
-            self.records_lost(PartitionKey { topic, partition: index.get() });
+            self.records_lost(key);
         }
         if let Some(what) = what {
             self.report(Rule::Images, format!("{}-{index} on node {node}: {what}: {state:?}", name()));

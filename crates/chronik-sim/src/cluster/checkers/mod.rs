@@ -25,7 +25,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use chronik_history::{Operation, Outcome};
-use chronik_metadata::{MetadataImage, PartitionImage};
+use chronik_metadata::{MetadataImage, MirrorResets, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::double_faults::DoubleFaultCounts;
@@ -81,7 +81,7 @@ pub enum Rule {
     Watermarks,
     /// REPL-2: the high watermark never exceeds the log end offset of an in-sync replica.
     ///
-    /// A replica may lack uploaded records, and a mirror without committed records is exempt (ADR 61).
+    /// A replica may lack uploaded records. A mirror's log counts as it is after its committed resets (ADR 105).
     InSync,
     /// C8, REPL-4: a leader epoch has one leader.
     OneLeader,
@@ -427,10 +427,8 @@ pub(super) struct Checkers {
     lost_starts: BTreeSet<(PartitionKey, i64)>,
     /// The offsets at which the partitions of an old cluster start.
     pub(super) first_offsets: BTreeMap<PartitionKey, i64>,
-    /// The longest copy that each replica of a compacted mirror has had.
-    mirror_copies: BTreeMap<(TopicId, PartitionIndex, NodeId), periodic::MirrorCopy>,
-    /// The last leader of each mirror partition that had no committed record, and its log start offset then.
-    empty_mirrors: BTreeMap<(TopicId, PartitionIndex), (NodeId, i64)>,
+    /// The resets of each mirror partition, from the newest image that any process has had.
+    mirror_resets: BTreeMap<PartitionKey, MirrorResets>,
     /// The double faults that were recognized.
     pub(super) double_faults: DoubleFaultCounts,
     survivors: survivors::Survivors,

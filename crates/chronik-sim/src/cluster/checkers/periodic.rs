@@ -3,24 +3,27 @@
 use std::sync::Arc;
 
 use chronik_broker::Clock as _;
+use chronik_log::Log;
 use chronik_metadata::{MetadataLog as _, PartitionKey};
-use chronik_types::{NodeId, TopicPartition};
+use chronik_types::{Offset, TopicPartition};
 
-use super::super::double_faults::DoubleFault;
 use super::super::effects::{Task, position};
 use super::super::node::Node;
 use super::{Checkers, Rule};
 
-pub(super) struct MirrorCopy {
-    /// The highest end offset.
-    longest: i64,
-    /// The leader at that time.
-    leader: NodeId,
-    /// The leader before that one.
-    former: NodeId,
-}
-
 impl Checkers {
+    /// An offset of a log, after the resets of its mirror that it must make before it leads or follows (ADR 105).
+    fn after_resets(&self, key: PartitionKey, log: Option<&Log>, offset_of: fn(&Log) -> Offset) -> i64 {
+        let (offset, end) =
+            log.map_or((Offset::ZERO, Offset::ZERO), |log| (offset_of(log), log.log_end_offset()));
+        let resets = self.mirror_resets.get(&key.into());
+        match resets.and_then(|it| it.missed_by(log.and_then(Log::latest_epoch), end)) {
+            Some(reset) if reset.empties => reset.offset,
+            Some(reset) => reset.offset.min(offset.get()),
+            None => offset.get(),
+        }
+    }
+
     /// Checks every running process.
     pub(in crate::cluster) fn check_nodes(&mut self, nodes: &[Node]) {
         let applied =
@@ -47,17 +50,12 @@ impl Checkers {
                     let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
                     let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
                     let Some(log) = log else { continue };
-                    let high_watermark = log.high_watermark().get();
+                    let key = PartitionKey { topic_id: topic.id, index };
+                    let high_watermark = self.after_resets(key, Some(&log), Log::high_watermark);
                     self.check_new_replicas(nodes, (topic, index), state, high_watermark);
                     // A new leader adopts the uploaded records that it lacks (TIER-2).
-                    let head = image.remote_head(PartitionKey { topic_id: topic.id, index });
+                    let head = image.remote_head(key);
                     if head.is_some_and(|head| high_watermark <= head.end_offset()) {
-                        continue;
-                    }
-                    // A mirror that restarts at its source's start offset has no committed record yet (ADR 61).
-                    let is_mirror = image.read_only_mirror(topic).is_some();
-                    if is_mirror && high_watermark == log.log_start_offset().get() {
-                        self.empty_mirrors.insert((topic.id, index), (node.id, high_watermark));
                         continue;
                     }
                     let missing = state.isr.iter().find_map(|member| {
@@ -89,46 +87,16 @@ impl Checkers {
                             return None;
                         }
                         let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
-                        let end = log.as_ref().map_or(0, |log| log.log_end_offset().get());
-                        if self.is_compacted && is_mirror {
-                            let MirrorCopy { longest, leader, former } = self
-                                .mirror_copies
-                                .entry((topic.id, index, *member))
-                                .or_insert(MirrorCopy { longest: end, leader: node.id, former: node.id });
-                            if *longest <= end {
-                                *former = if *leader == node.id { *former } else { *leader };
-                                (*longest, *leader) = (end, node.id);
-                            } else if log.is_some_and(|log| log.log_start_offset().get() == end) {
-                                // It has discarded the whole copy that it had from the former leader.
-                                *leader = if *leader == node.id { *former } else { *leader };
-                            }
-                            if end < high_watermark && high_watermark <= *longest && *leader != node.id {
-                                // It had these records, and an earlier leader has begun to copy them again.
-                                self.double_faults.recognize(DoubleFault::EarlierCopyLeads);
-                                return None;
-                            }
-                        }
+                        let end = self.after_resets(key, log.as_deref(), Log::log_end_offset);
                         (end < high_watermark).then_some((*member, end))
                     });
-                    // An earlier leader has skipped past all of these records, because the source had deleted them.
-                    let is_skipped =
-                        |(leader, start): &(NodeId, i64)| *leader != node.id && high_watermark < *start;
-                    if missing.is_some()
-                        && is_mirror
-                        && self.empty_mirrors.get(&(topic.id, index)).is_some_and(is_skipped)
-                    {
-                        self.double_faults.recognize(DoubleFault::EarlierCopyLeads);
-                    } else if let Some((member, end)) = missing {
+                    if let Some((member, end)) = missing {
                         let text = format!(
                             "{name}: the high watermark on node {} is {high_watermark}, but the log of ISR \
                              member {member} ends at {end}",
                             node.id
                         );
-                        self.report_unless_lost(
-                            PartitionKey { topic_id: topic.id, index }.into(),
-                            Rule::InSync,
-                            text,
-                        );
+                        self.report_unless_lost(key.into(), Rule::InSync, text);
                     }
                 }
             }
