@@ -47,11 +47,6 @@ pub enum DoubleFault {
     /// If the leader's log starts after that transaction, it may stay open on a follower, or have another outcome
     /// there.
     LostMarker,
-    /// The followers of a mirror have not fetched some records when their leader loses their segment.
-    ///
-    /// The history ends if that leader is alone in the ISR while it has the gap, because the link truncates committed
-    /// records to copy them again.
-    UnreplicatedGap,
     /// Tiering is turned off, and on again before a stalled leader has recorded that.
     ///
     /// The log start offset may return to the one that its head had meanwhile.
@@ -103,12 +98,11 @@ pub enum DoubleFault {
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 15] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
         Self::LostMarker,
-        Self::UnreplicatedGap,
         Self::UndoneUntiering,
         Self::LostFirstSegments,
         Self::SameSkippedIds,
@@ -135,7 +129,6 @@ impl DoubleFault {
             | Self::DiscardedLaggingLog => has_mistake,
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::UndoneRemoval => plan.cuts_power,
-            Self::UnreplicatedGap => plan.deletes_files && plan.link.is_some(),
             Self::UndoneUntiering | Self::RetryOfSkippedBatch => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,
@@ -153,7 +146,6 @@ impl DoubleFault {
             | Self::UndoneRemoval
             | Self::DiscardedLaggingLog
             | Self::UnreadableManifest
-            | Self::UnreplicatedGap
             | Self::UndoneUntiering => 2,
             Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,
             Self::SameSkippedIds => 20,

@@ -306,18 +306,6 @@ impl World {
         self.missing.damaged = Some(Damaged { scrubbed_at_ms, ..damaged });
     }
 
-    /// Whether the only in-sync replica of a mirror has lost records that were not committed, and that no running
-    /// follower has.
-    fn has_unreplicated_gap(&self, damaged: &Damaged, state: &PartitionImage) -> bool {
-        let node = &self.nodes[damaged.node];
-        let Some(gap) = damaged.log_on(node).and_then(|log| log.gaps().pop()) else { return false };
-        let others = self.nodes.iter().filter(|other| other.id != node.id);
-        state.leader == Some(node.id)
-            && state.isr.len() == 1
-            && damaged.end < gap.end
-            && others.filter_map(|other| damaged.log_on(other)).all(|log| log.log_end_offset() < gap.end)
-    }
-
     /// Checks that a replica or the bucket still has the records (LOG-4), and notices the end of the repair.
     fn follow_repair(&mut self, damaged: &Damaged) {
         let (Some(image), node) = (self.newest_image(), &self.nodes[damaged.node]) else { return };
@@ -328,11 +316,6 @@ impl World {
             }
             return;
         };
-        if damaged.is_mirror(&image) && self.has_unreplicated_gap(damaged, state) {
-            self.checkers.double_faults.recognize(DoubleFault::UnreplicatedGap);
-            self.checkers.is_abandoned = true;
-            return;
-        }
         let is_short = |log: Arc<Log>| log.log_end_offset() < damaged.end;
         // An empty partition may have no log on any node.
         if Offset::ZERO < damaged.end
