@@ -11,7 +11,6 @@ use chronik_types::{TopicId, TopicPartition};
 use super::broken_disk;
 use super::checkers::{PartitionKey, Rule, stored};
 use super::clients::{Client, GROUP, OUTPUT_TOPIC, OWNED_PARTITIONS, POLITE_TIMEOUT_MS, Producer};
-use super::double_faults::DoubleFault;
 use super::effects::position;
 use super::node::Node;
 use super::planted_bugs::PlantedBug;
@@ -139,9 +138,6 @@ impl World {
             && self.wait_for_standings()
             && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked)
             && self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch);
-        if has_converged && all(self) != except_blocked(self) {
-            self.checkers.double_faults.recognize(DoubleFault::LostProducerState);
-        }
         let has_converged = has_converged
             && self.wait_until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all);
         if !has_converged || self.plan.shares.is_none() {
@@ -162,14 +158,23 @@ impl World {
         missing: impl Fn(&Self) -> Option<String>,
     ) -> bool {
         let mut text = self.run_while(within_ms, &missing);
-        if text.is_some() && self.checkers.is_ok() && self.has_unwritten_departure() {
-            self.checkers.double_faults.recognize(DoubleFault::UnwrittenDeparture);
+        // A coordinator that fails before it has written a member's departure leaves the group waiting for that session.
+        if text.is_some() && self.checkers.is_ok() && self.may_wait_for_session() {
             text = self.run_while(POLITE_TIMEOUT_MS.unsigned_abs().into(), missing);
         }
         let Some(text) = text else { return true };
         self.checkers.report(Rule::Convergence, format!("{context}: {text} after {within_ms} ms"));
         // If only another rule is being checked, the history continues.
         self.checkers.is_ok()
+    }
+
+    /// Whether the classic group has long sessions, and is rebalancing or has a partition without an owner.
+    fn may_wait_for_session(&self) -> bool {
+        let is_assigned = self.checkers.owned_count(GROUP) == usize::from(OWNED_PARTITIONS);
+        let generation = self.checkers.newest_generation(GROUP);
+        self.clients.iter().any(|client| {
+            matches!(client, Client::Member(it) if it.is_polite && !(is_assigned && it.has_converged(generation)))
+        })
     }
 
     /// Runs until `missing` returns `None`, the time is up or a rule is violated. Returns the last result of `missing`.

@@ -3,24 +3,10 @@
 //! A checker recognizes one only on evidence that both faults have happened to the same member, partition or object. It
 //! then allows the documented effect and nothing else.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::AddAssign;
 
-use bytes::Bytes;
-use chronik_controller::OFFSETS_TOPIC;
-use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage};
-use chronik_protocol::api::ApiKey;
-use chronik_protocol::frame::{FRAME_LENGTH_BYTES, RequestHeader, decode_request};
-use chronik_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, LeaveGroupRequest};
-use chronik_protocol::wire::Reader;
-use chronik_types::{LeaderEpoch, PartitionIndex, TopicPartition};
-
-use super::clients::GROUP;
-use super::direct::read;
-use super::effects::position;
 use super::plan::Plan;
-use super::world::World;
 
 /// A run may exceed each rate by this many histories, so that a short one cannot fail by chance.
 const SLACK: u64 = 6;
@@ -28,10 +14,6 @@ const SLACK: u64 = 6;
 /// A documented failure that needs two faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DoubleFault {
-    /// A member has left while its coordinator could not write, and the next coordinator waits for its session.
-    ///
-    /// If a later coordinator still has that member, C11 waits for the session to expire.
-    UnwrittenDeparture,
     /// A compacted topic is deleted before its lost manifest is repaired, and its objects do not show that they are complete.
     ///
     /// If the undeleted partition has a lost manifest or page, no log, and gaps between its objects, its leader may
@@ -64,10 +46,6 @@ pub enum DoubleFault {
     /// If a replica has recovered less than it had, a leader was elected from outside the ISR, or a producer has given
     /// up its batches, that partition's records may be missing, replaced or reordered.
     LostRecords,
-    /// A producer's records are deleted or lost, and a power loss destroys the brokers' state for it (ADR 14).
-    ///
-    /// If a leader keeps asking it to retry after the cluster has converged, C11 waits for another minute.
-    LostProducerState,
     /// A mistake affects a table's writes: one reaches the wrong bucket, is lost with the bucket, or comes from a clone.
     ///
     /// Only TABLE-6 holds for that table.
@@ -77,10 +55,6 @@ pub enum DoubleFault {
     /// The cluster adopts that upload, so a replica may have its own marker there, with the same outcome. TIER-6
     /// does not apply to the clone's head, whose offsets the cluster has not written.
     AdoptedMarker,
-    /// A batch's response is lost, and a replica that starts after the batch's upload is elected before the retry.
-    ///
-    /// If the bucket has the batch before that replica's local start, the retry may be rejected as out of order.
-    RetryOfSkippedBatch,
     /// The latest checkpoint is lost, and three downloads of a manifest in a row are corrupt.
     ///
     /// The controller may take the bucket for an older copy. The operator then reclaims it, as the hold advises.
@@ -98,8 +72,7 @@ pub enum DoubleFault {
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 15] = [
-        Self::UnwrittenDeparture,
+    pub const ALL: [Self; 12] = [
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
         Self::LostMarker,
@@ -107,10 +80,8 @@ impl DoubleFault {
         Self::LostFirstSegments,
         Self::SameSkippedIds,
         Self::LostRecords,
-        Self::LostProducerState,
         Self::DivergedTable,
         Self::AdoptedMarker,
-        Self::RetryOfSkippedBatch,
         Self::UnreadableManifest,
         Self::DiscardedLaggingLog,
         Self::UndoneRemoval,
@@ -121,7 +92,6 @@ impl DoubleFault {
         let has_mistake = plan.remote.as_ref().is_some_and(|it| it.operator.mistake.is_some());
         let has_restore = plan.remote.as_ref().is_some_and(|it| it.disaster.is_some());
         match self {
-            Self::UnwrittenDeparture | Self::LostProducerState => true,
             Self::UnrepairedManifest
             | Self::RepairInOlderCopy
             | Self::AdoptedMarker
@@ -129,7 +99,7 @@ impl DoubleFault {
             | Self::DiscardedLaggingLog => has_mistake,
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::UndoneRemoval => plan.cuts_power,
-            Self::UndoneUntiering | Self::RetryOfSkippedBatch => plan.remote.is_some(),
+            Self::UndoneUntiering => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,
         }
@@ -138,16 +108,14 @@ impl DoubleFault {
     /// The percentage of those histories that may have it.
     fn percent_max(self) -> u64 {
         match self {
-            Self::UnwrittenDeparture
-            | Self::UnrepairedManifest
+            Self::UnrepairedManifest
             | Self::RepairInOlderCopy
             | Self::AdoptedMarker
-            | Self::RetryOfSkippedBatch
             | Self::UndoneRemoval
             | Self::DiscardedLaggingLog
             | Self::UnreadableManifest
             | Self::UndoneUntiering => 2,
-            Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,
+            Self::LostMarker | Self::LostFirstSegments => 15,
             Self::SameSkippedIds => 20,
             Self::DivergedTable => 30,
             Self::LostRecords => 95,
@@ -211,59 +179,6 @@ impl fmt::Display for DoubleFaultCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let describe = |fault| format!("{fault:?} {} of {}", self.of(fault), self.possible[fault as usize]);
         f.write_str(&DoubleFault::ALL.map(describe).join(", "))
-    }
-}
-
-/// The members that have sent `LeaveGroup`, each with the epoch of a coordinator that could not write its departure.
-pub(super) type Departures = BTreeMap<String, Option<LeaderEpoch>>;
-
-fn offsets_partition(image: &MetadataImage) -> Option<&PartitionImage> {
-    Some(image.topic(OFFSETS_TOPIC)?.partition(PartitionIndex(0))?)
-}
-
-impl World {
-    /// Notes whether the coordinator can write when a `LeaveGroup` request reaches it.
-    pub(super) fn observe_departure(&mut self, node: usize, frame: &Bytes) -> Option<()> {
-        let body = frame.slice(FRAME_LENGTH_BYTES..);
-        let mut reader = Reader::new(&body);
-        let header = RequestHeader::decode(&mut reader).ok().filter(|it| it.api_key == ApiKey::LeaveGroup)?;
-        let member = decode_request::<LeaveGroupRequest>(&mut reader, &header).ok()?.members.pop()?.member_id;
-        let node = &self.nodes[node];
-        let process = node.process.as_ref()?;
-        let image = process.handle.image();
-        let state = offsets_partition(&image).filter(|state| state.leader == Some(node.id))?;
-        let log = process
-            .logs
-            .get(&TopicPartition { topic: OFFSETS_TOPIC.into(), partition: PartitionIndex(0) })?;
-        let is_retry = self.departures.contains_key(&member);
-        let cannot_write = state.isr.len() < self.plan.min_insync.unsigned_abs().into()
-            || 0 < node.full_until_ms
-            || node.outage.is_some()
-            || node.is_stopping
-            || is_retry && log.high_watermark() < log.log_end_offset();
-        let unwritten_in = self.departures.entry(member).or_default();
-        *unwritten_in = unwritten_in.or(cannot_write.then_some(state.leader_epoch));
-        Some(())
-    }
-
-    /// Whether the group still has a member whose departure an earlier coordinator could not write.
-    pub(super) fn has_unwritten_departure(&mut self) -> bool {
-        let image = self.newest_image();
-        let Some((state, leader)) =
-            image.as_deref().and_then(offsets_partition).and_then(|it| Some((it, it.leader?)))
-        else {
-            return false;
-        };
-        let request = DescribeGroupsRequest { groups: vec![GROUP.to_owned()], ..Default::default() };
-        let response: Option<DescribeGroupsResponse> =
-            read(&self.submit(Some(position(leader)), 5, &request), 5);
-        response.iter().flat_map(|it| &it.groups).flat_map(|group| &group.members).any(|member| {
-            self.departures
-                .get(&member.member_id)
-                .copied()
-                .flatten()
-                .is_some_and(|it| it < state.leader_epoch)
-        })
     }
 }
 

@@ -191,7 +191,6 @@ impl World {
         let now = chronik_broker::Clock::now(&node.clock);
         let broker = Arc::clone(&process.broker);
         self.observe_share_request(id, request, frame);
-        self.observe_departure(incarnation.node, frame);
         let altered = self.bug.and_then(|bug| alter_request(bug, frame));
         let body = BytesMut::from(altered.as_ref().unwrap_or(frame).get(LENGTH_BYTES..).unwrap_or_default());
         let responder = self.effects.responder(request);

@@ -16,7 +16,6 @@ use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
 use super::checkers::{Checkers, Request, Rule, has_compacted_schemas};
 use super::clients::{Action, Client, Context};
 use super::counts::Counts;
-use super::double_faults::Departures;
 use super::effects::{Effect, Effects, Incarnation, PartitionUpdate, PeersUp, Task, node_id, position};
 use super::event::{Event, Scheduled};
 use super::faults::HOUR_MS;
@@ -80,7 +79,6 @@ pub(super) struct World {
     pub(super) missing: MissingFiles,
     pub(super) slow_disks: SlowDisks,
     pub(super) partial_failures: PartialFailures,
-    pub(super) departures: Departures,
     /// The link from this cluster, if the history has one.
     pub(super) link: Option<Box<Link>>,
     /// The requests to the source of a link that are not sent yet.
@@ -154,7 +152,6 @@ impl World {
             operator: Operator::default(),
             table_faults: TableFaults::default(),
             missing: MissingFiles::new(seed),
-            departures: Departures::new(),
             link: None,
             source_calls: Vec::new(),
             bug,

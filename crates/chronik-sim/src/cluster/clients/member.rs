@@ -72,7 +72,7 @@ enum RequestKind {
 #[expect(clippy::struct_field_names, reason = "the protocol calls it a member id")]
 pub(in crate::cluster) struct Member {
     pause_ms: u64,
-    is_polite: bool,
+    pub(in crate::cluster) is_polite: bool,
     /// Whether a polite member is retrying `LeaveGroup` until it succeeds.
     is_leaving: bool,
     coordinator: Option<usize>,

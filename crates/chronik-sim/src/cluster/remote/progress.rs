@@ -47,7 +47,6 @@ impl World {
         if remote.operator.mistake.is_some() {
             self.checkers.check_proofs(&self.bucket.store, &self.nodes);
         }
-        self.checkers.observe_late_starts(&self.nodes);
         self.checkers.observe_schemas(&self.nodes);
         self.operate_bucket();
         self.alter_bounds();

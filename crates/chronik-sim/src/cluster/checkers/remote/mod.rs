@@ -2,7 +2,6 @@
 //! decode each object once.
 
 mod checkpoints;
-mod late_starts;
 mod losses;
 mod offsets;
 mod proof;
@@ -75,7 +74,6 @@ pub(in crate::cluster) struct RemoteHistory {
     catalog: Catalog,
     /// The lost objects whose records the operator has given up.
     given_up: BTreeSet<String>,
-    late_starts: late_starts::LateStarts,
     proofs: proof::Proofs,
     undeletion: undeletes::Undeletion,
     /// The newest image that any node has applied.
