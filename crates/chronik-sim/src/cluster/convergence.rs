@@ -80,7 +80,7 @@ impl World {
             return;
         }
         if self.plan.deletes_files {
-            // A double fault may end the history during this deletion.
+            // The replica is about to fetch its log again, which would hide a difference.
             self.checkers.replicas(&self.nodes);
             if !(self.read_everything(false) && self.delete_from_last_in_sync_replica() && self.converge()) {
                 return;

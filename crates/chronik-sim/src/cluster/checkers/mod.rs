@@ -406,8 +406,6 @@ impl Value {
 #[derive(Default)]
 pub(super) struct Checkers {
     finding: Option<Finding>,
-    /// Whether a double fault has ended the history, because it may have cost any record.
-    pub(super) is_abandoned: bool,
     /// If set, violations of all other rules are ignored.
     pub(super) only: Option<Rule>,
     /// The virtual time.
@@ -477,9 +475,9 @@ pub(super) struct Checkers {
 }
 
 impl Checkers {
-    /// Whether the history continues: no violation has been found, and it is not abandoned.
+    /// Whether the history continues, because no violation has been found.
     pub(super) fn is_ok(&self) -> bool {
-        self.finding.is_none() && !self.is_abandoned
+        self.finding.is_none()
     }
 
     /// The first violation.

@@ -148,7 +148,6 @@ impl World {
         }
         *traced_count = destination.trace.lines().len();
         self.checkers.double_faults.merge(destination.checkers.double_faults);
-        self.checkers.is_abandoned |= destination.checkers.is_abandoned;
         if let Some(finding) = destination.checkers.finding() {
             self.checkers.report(finding.rule, format!("at the destination: {}", finding.text));
         }
