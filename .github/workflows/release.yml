@@ -1,4 +1,4 @@
-# Builds the packages, the wheels, the image and the chart. A tag such as v0.6.0 publishes them with this repository; a
+# Builds the packages, the wheels, the image and the chart. A tag such as v0.7.0 publishes them with this repository; a
 # manual run only builds them. Nothing is sent to PyPI.
 name: release
 

@@ -2,6 +2,6 @@ apiVersion: v2
 name: chronik
 description: A Kafka-compatible clustered broker
 type: application
-version: 0.6.0
-appVersion: "0.6.0"
+version: 0.7.0
+appVersion: "0.7.0"
 keywords: [kafka, streaming, broker]
