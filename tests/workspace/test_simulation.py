@@ -57,5 +57,5 @@ def test_invariants_hold(
     seeds = GIVEN_SEEDS or f"{first}..{first + (long_count if is_long else count)}"
     record_property("seeds", seeds)
     with capsys.disabled():
-        print(f"Replay with: cargo run --release --bin chronik-sim -- {simulation} --seeds {seeds}", flush=True)
+        print(f"Replay with: cargo run --profile checked --bin chronik-sim -- {simulation} --seeds {seeds}", flush=True)
     run(cargo.program("chronik-sim", is_long), *simulation.split(), "--seeds", seeds)

@@ -5,7 +5,7 @@
 //! two runs and explaining a failure. The coordinator simulations also share the virtual [`clock`] and the `harness`
 //! module. Each checker has a planted bug, and the tests show that the checker detects it.
 //!
-//! `cargo run --release --bin chronik-sim -- cluster --seeds 0..100000` runs a range of seeds, and reports the first
+//! `cargo run --profile checked --bin chronik-sim -- cluster --seeds 0..100000` runs a range of seeds, and reports the first
 //! history that violates an invariant.
 
 pub mod clock;

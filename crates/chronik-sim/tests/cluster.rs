@@ -30,7 +30,7 @@ fn invariants_hold_under_every_kind_of_fault() {
         let outcome = run(seed, Options::default());
         if let Some(finding) = outcome.finding {
             panic!(
-                "seed {seed}: {finding}\nreplay with: cargo run --release --bin chronik-sim -- cluster --plain --seeds {seed} --trace"
+                "seed {seed}: {finding}\nreplay with: cargo run --profile checked --bin chronik-sim -- cluster --plain --seeds {seed} --trace"
             );
         }
         // A history's only topic can be deleted before its first record, and recreated only at the end.
@@ -86,7 +86,7 @@ fn transactions_are_atomic() {
         let outcome = run(seed, options.clone());
         if let Some(finding) = outcome.finding {
             panic!(
-                "seed {seed}: {finding}\nreplay with: cargo run --release --bin chronik-sim -- cluster --plain --transactions --seeds \
+                "seed {seed}: {finding}\nreplay with: cargo run --profile checked --bin chronik-sim -- cluster --plain --transactions --seeds \
                  {seed} --trace"
             );
         }
