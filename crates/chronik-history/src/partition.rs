@@ -77,7 +77,7 @@ impl<'a> PartitionHistory<'a> {
         self.check_one_value(report);
         let last_scan =
             self.calls.iter().filter(|call| call.scan().is_some()).max_by_key(|call| call.start_ms);
-        let has_markers = self.batches.has_transactions();
+        let has_markers = self.batches.may_have_markers();
         for call in self.calls {
             if let Some(read) = call.read() {
                 self.check_received(call, read, report);

@@ -55,8 +55,10 @@ impl<'a> Batches<'a> {
         }
     }
 
-    pub(crate) fn has_transactions(&self) -> bool {
-        self.0.values().any(|batch| matches!(batch.produce.delivery, Delivery::Transactional(_)))
+    /// A transaction also writes its marker to a partition that it has added and never written to.
+    pub(crate) fn may_have_markers(&self) -> bool {
+        self.0.is_empty()
+            || self.0.values().any(|batch| matches!(batch.produce.delivery, Delivery::Transactional(_)))
     }
 
     /// The most that the log can hold from an offset on, at this time.

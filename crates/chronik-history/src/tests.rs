@@ -306,6 +306,11 @@ fn consumer_receives_each_record_that_it_passes_once() {
 }
 
 #[test]
+fn partition_without_records_may_have_a_marker() {
+    assert_violates(&[fetch(0..1, &[])], &[]);
+}
+
+#[test]
 fn offset_fetch_returns_the_last_commit_or_an_unknown_one() {
     let steps =
         |second, fetched| [commit_offset(Success, 1), commit_offset(second, 2), fetch_offset(fetched)];
