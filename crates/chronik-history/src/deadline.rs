@@ -27,7 +27,7 @@ fn goal_of(call: &Call) -> Option<Goal<'_>> {
 /// Checks some calls against the deadlines of the whole history.
 pub(crate) fn check<'a>(
     history: &[Call],
-    calls: impl Iterator<Item = &'a Call> + Clone,
+    calls: &(impl Iterator<Item = &'a Call> + Clone),
     report: &mut Report<'_>,
 ) {
     for deadline in history {

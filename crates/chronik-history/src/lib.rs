@@ -51,12 +51,12 @@ pub fn check(calls: &[Call]) -> Vec<Violation> {
         history.check_producers(&mut report);
         history.check_reads(&mut report);
         metadata::check_leaders(own, &mut report);
-        deadline::check(calls, own.iter().copied(), &mut report);
+        deadline::check(calls, &own.iter().copied(), &mut report);
     }
     report.partition = None;
     transactions.check_fencing(&mut report);
     groups::check(calls, &transactions, &mut report);
     metadata::check_topics(calls, &mut report);
-    deadline::check(calls, calls.iter().filter(|call| call.operation.partition().is_none()), &mut report);
+    deadline::check(calls, &calls.iter().filter(|call| call.operation.partition().is_none()), &mut report);
     report.into_violations()
 }

@@ -61,7 +61,9 @@ impl<'a> Transactions<'a> {
             }
         }
         if !transactions.0.is_empty() {
-            partitions.values().for_each(|calls| transactions.add_reads(calls));
+            for calls in partitions.values() {
+                transactions.add_reads(calls);
+            }
         }
         transactions
     }

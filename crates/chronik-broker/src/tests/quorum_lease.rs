@@ -250,16 +250,16 @@ fn throttle_after(fixture: &Fixture, pause_ms: u64) -> i32 {
 #[test]
 fn repeated_lookups_without_a_lease_are_throttled_less_and_less_often() {
     let fixture = leading();
-    let (mut gaps_ms, mut gap_ms) = (Vec::new(), 0);
+    let (mut pauses_ms, mut gap_ms) = (Vec::new(), 0);
     for _ in 0..400 {
         gap_ms += 100;
         let throttle_ms = throttle_after(&fixture, 100);
         if 0 < throttle_ms {
-            gaps_ms.push(std::mem::take(&mut gap_ms));
+            pauses_ms.push(std::mem::take(&mut gap_ms));
             fixture.advance(throttle_ms.try_into().unwrap());
         }
     }
-    assert_eq!(gaps_ms[..6], [2_000, 1_000, 2_000, 4_000, 8_000, 8_000]);
+    assert_eq!(pauses_ms[..6], [2_000, 1_000, 2_000, 4_000, 8_000, 8_000]);
     renew_lease(&fixture);
     assert!((0..200).all(|_| throttle_after(&fixture, 100) == 0));
 }

@@ -294,7 +294,7 @@ fn kip_966_startup_reports_whether_records_were_lost() {
             disk.corrupt(&last(disk), 70, 0x10).unwrap();
         });
         check(true, "a deleted checkpoint", &|disk| {
-            disk.remove_file(&dir().join("chronik-checkpoint")).unwrap()
+            disk.remove_file(&dir().join("chronik-checkpoint")).unwrap();
         });
         check(true, "both checkpoints", &|disk| {
             for name in ["chronik-checkpoint", "chronik-checkpoint.recent"] {

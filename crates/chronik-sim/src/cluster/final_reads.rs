@@ -89,7 +89,9 @@ impl World {
             if rotated.is_empty() {
                 break;
             }
-            rotated.values_mut().for_each(|(_, replicas)| replicas.rotate_left(1));
+            for (_, replicas) in rotated.values_mut() {
+                replicas.rotate_left(1);
+            }
             self.retry(|world| world.assign(&rotated))?;
             self.scan(&rotated)?;
         }

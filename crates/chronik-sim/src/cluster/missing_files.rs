@@ -20,7 +20,6 @@ use chronik_types::{Offset, TopicId, TopicPartition};
 use super::checkers::Rule;
 use super::convergence::CONVERGENCE_MS_MAX;
 use super::corruption::segments;
-use super::double_faults::DoubleFault;
 use super::effects::position;
 use super::event::Event;
 use super::node::Node;

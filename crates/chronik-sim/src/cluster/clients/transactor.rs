@@ -505,12 +505,11 @@ impl Transactor {
             Step::End { commits } => {
                 let response = context.read::<EndTxnResponse>(received, self.versions().end);
                 let is_lost = context.bug == Some(PlantedBug::AcknowledgeLostCommits);
-                if response.as_ref().is_some_and(|response| response.error_code == 0) || is_lost {
-                    if commits {
-                        context.conclude(Outcome::Success);
-                        context.counts.acknowledged += 1;
-                        self.position += 1;
-                    }
+                if commits && (response.as_ref().is_some_and(|response| response.error_code == 0) || is_lost)
+                {
+                    context.conclude(Outcome::Success);
+                    context.counts.acknowledged += 1;
+                    self.position += 1;
                 }
                 if let Some(EndTxnResponse { error_code: 0, producer_id, producer_epoch, .. }) = response
                     && self.bumps_epoch
