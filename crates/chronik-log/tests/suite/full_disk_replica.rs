@@ -144,6 +144,6 @@ fn check_recovery_without_checkpoint(is_full: bool) {
     drop(log);
     node.disk.remove_file(&dir().join("chronik-checkpoint")).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
-    let outcome = (node.log().log_end_offset(), node.manager.has_lost_records());
-    assert_eq!(outcome, (Offset(2), false), "{is_full}");
+    assert_eq!((node.log().log_end_offset(), node.log().hole()), (Offset(2), None), "{is_full}");
+    assert!(node.manager.has_lost_records(), "nothing proves the log's length");
 }
