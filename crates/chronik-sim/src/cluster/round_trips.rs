@@ -67,9 +67,10 @@ impl Zones {
         self.response(&slot, version)
     }
 
-    /// Returns the median of an operation's durations, rounded to half a round trip.
+    /// Returns the median of an operation's durations, rounded to half a round trip. At 200 ms, a third of the
+    /// transactions take longer, so a few samples would not do.
     fn round_trips(&mut self, pause_ms: u64, mut operation: impl FnMut(&mut Self)) -> f64 {
-        let mut halves: Vec<_> = (0..7)
+        let mut halves: Vec<_> = (0..31)
             .map(|_| {
                 self.world.pass(pause_ms);
                 let began_ms = self.world.now_ms;
