@@ -195,8 +195,9 @@ def test_segment_that_any_replica_has_kept_is_served(binary: Path, lost: tuple[l
                 node.wait_until_ready()
         await_same_segments(cluster.nodes, TOPIC, 0)
         chronik = Tool(binary, cluster.bootstrap)
-        chronik.text("status", "--wait", "1m")
         kept = [index for index in range(5) if any(index not in indexes for indexes in lost)]
+        code = 0 if len(kept) == 5 else 10
+        eventually("the status shows whether a record is lost", lambda: bool(chronik.text("status", code=code)))
         expect("the offsets", [it["offset"] for it in chronik.json_lines("consume", TOPIC, "--from", "start")], kept)
         eventually("nothing stays set aside", lambda: not chronik.json("set-aside", "list")["files"])
 
