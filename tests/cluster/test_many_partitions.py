@@ -16,6 +16,7 @@ from pathlib import Path
 
 import probes
 import pytest
+from power_cuts import kill_together
 
 import log_messages
 import wire
@@ -184,6 +185,17 @@ def test_survivors_keep_serving_through_a_kill_and_the_rejoin_is_batched(binary:
         with others_stay_active(cluster, controller):
             controller.kill()
             writer.write_everywhere("all partitions are written to after a kill of the controller")
+
+
+def test_all_partitions_resume_after_all_nodes_are_killed(binary: Path, is_long: bool) -> None:
+    """Each partition's replicas sync and report their logs before its election."""
+    with loaded_cluster(binary, is_long) as (cluster, writer):
+        kill_together(*cluster.nodes)
+        began = time.monotonic()
+        cluster.start()
+        writer.write_everywhere("all partitions are written to once the nodes are ready")
+        print(f"# the same since their start: {time.monotonic() - began:.1f} s", flush=True)
+        await_all(cluster.nodes[0], "all replicas are back in sync")
 
 
 def check_rolling_restart(first_binary: Path, binary: Path, is_long: bool) -> None:
