@@ -149,7 +149,7 @@ planted_bug_tests! {
         detects_lost_final_member_commits: ForgetLastGroupCommits breaks Commits;
         detects_nodes_that_never_serve: StartIsolated breaks Convergence "is not serving";
         detects_permanent_network_partitions: NeverHeal breaks Convergence "incomplete ISR";
-        detects_stuck_producers: AcknowledgeRejected breaks Convergence "is waiting for responses";
+        detects_stuck_producers: NeverAcknowledge breaks Convergence "is waiting for responses";
         detects_unassigned_partitions: AssignNever breaks Convergence "have an owner";
         detects_preferred_leaders_not_restored: StopControllers under Pause | CutNode breaks Convergence "is led by";
         detects_unrepaired_corruption: StopScrubbers under CorruptOnDisk breaks Convergence "has not repaired its disk";

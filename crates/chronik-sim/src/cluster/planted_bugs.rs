@@ -75,6 +75,8 @@ pub enum PlantedBug {
     ReuseProducerIds,
     /// Rejected batches are reported to producers as acknowledged.
     AcknowledgeRejected,
+    /// Every batch is reported to its producer as timed out.
+    NeverAcknowledge,
     /// Rejected batches are reported to producers as duplicates.
     ReportRejectedAsDuplicate,
     /// Stored batches are reported to the producer with `acks=1` as refused.
@@ -332,7 +334,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 138] = [
+    pub const ALL: [Self; 139] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -346,6 +348,7 @@ impl PlantedBug {
         Self::SendTwice,
         Self::ReuseProducerIds,
         Self::AcknowledgeRejected,
+        Self::NeverAcknowledge,
         Self::ReportRejectedAsDuplicate,
         Self::ReportStoredAsRefused,
         Self::NameAnotherLeader,
@@ -615,6 +618,8 @@ impl PlantedBug {
         let follows = code == ErrorCode::OutOfOrderSequenceNumber.code();
         if self == Self::AcknowledgeRejected && code != 0 && !follows {
             (0, -1)
+        } else if self == Self::NeverAcknowledge {
+            (ErrorCode::RequestTimedOut.code(), -1)
         } else if self == Self::ReportRejectedAsDuplicate && code != 0 && !follows {
             (ErrorCode::DuplicateSequenceNumber.code(), -1)
         } else {
