@@ -53,27 +53,29 @@ impl SnapshotFile {
     }
 
     pub(super) fn read(disk: &dyn Disk, path: &Path) -> Result<Self, StoreError> {
-        let contents =
-            Bytes::from(disk.read_file(path).map_err(|source| StoreError::io("read", path, source))?);
         let corrupt = |position_bytes: usize, reason: &str| StoreError::Damaged {
             path: path.to_owned(),
             position_bytes: position_bytes as u64,
             reason: reason.to_owned(),
         };
+        let contents = Bytes::from(disk.read_file(path).map_err(|source| match source.kind() {
+            std::io::ErrorKind::NotFound => corrupt(0, "it is missing"),
+            _ => StoreError::io("read", path, source),
+        })?);
         let short = |_: WireError| corrupt(contents.len(), "its header is truncated");
         let mut reader = Reader::new("a snapshot file", contents.clone());
         if reader.take(MAGIC.len()).map_err(short)? != MAGIC[..] {
             return Err(corrupt(0, "it is not a snapshot file"));
         }
         let version = reader.u32().map_err(short)?;
-        if VERSION < version {
-            return Err(StoreError::UnknownVersion { path: path.to_owned(), found: version, known: VERSION });
-        }
         let (index, term) = (reader.u64().map_err(short)?, reader.u64().map_err(short)?);
         let data_bytes = reader.u64().map_err(short)?;
         let (header_crc, data_crc) = (reader.u32().map_err(short)?, reader.u32().map_err(short)?);
         if contents.get(..COVERED_BYTES).map(chronik_types::crc32c) != Some(header_crc) {
             return Err(corrupt(0, "its header does not match its CRC"));
+        }
+        if VERSION < version {
+            return Err(StoreError::UnknownVersion { path: path.to_owned(), found: version, known: VERSION });
         }
         let data = contents.slice(HEADER_BYTES..);
         if data.len() as u64 != data_bytes {

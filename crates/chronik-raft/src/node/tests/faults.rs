@@ -243,3 +243,25 @@ fn the_format_rises_only_by_a_proposal_and_stops_nodes_that_lack_it() {
         assert!(error.to_string().contains(&format!("format version {newer}")), "{error}");
     }
 }
+
+#[test]
+fn any_damage_to_a_snapshot_file_names_the_remedy() {
+    let mut cluster = Cluster::with_config(|config| config.snapshot_entries_max = 2).elect_first();
+    (1..8).for_each(|number| drop(cluster.create(0, number)));
+    cluster.stop(1);
+    let disk = cluster.disks[1].clone();
+    let files = disk.read_dir(Path::new(DIR)).unwrap();
+    let file = files.iter().rfind(|it| it.name.starts_with("snapshot-")).unwrap();
+    let path = Path::new(DIR).join(&file.name);
+    let mut assert_remedy = || {
+        let error = cluster.start(1).unwrap_err();
+        assert!(matches!(error, RaftError::Store(StoreError::Damaged { .. })), "{error}");
+    };
+    for position in 0..file.len_bytes {
+        disk.corrupt(&path, position, 0x20).unwrap();
+        assert_remedy();
+        disk.corrupt(&path, position, 0x20).unwrap();
+    }
+    disk.remove_file(&path).unwrap();
+    assert_remedy();
+}
