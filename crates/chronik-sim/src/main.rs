@@ -54,6 +54,9 @@ struct Arguments {
     /// Add only the features that are given as flags [default: the seed chooses more].
     #[arg(long)]
     plain: bool,
+    /// Let the seed choose nothing that exceeds the fault budget.
+    #[arg(long)]
+    within_budget: bool,
     /// Compact the logs in every cluster, even if the seed does not choose to.
     #[arg(long)]
     compacted: bool,
@@ -111,7 +114,7 @@ struct Arguments {
     /// Start each cluster old, with counters just below their limits and clocks years ahead.
     #[arg(long)]
     old: bool,
-    /// Delete segments, other files and directories of logs, on stopped and running nodes.
+    /// Delete, shorten and corrupt any files, on stopped and running nodes.
     #[arg(long, conflicts_with = "truncation")]
     missing_files: bool,
     /// Cut the power of any number of machines, with topics that are not flushed.
@@ -226,6 +229,7 @@ impl Arguments {
                     new_addresses: self.new_addresses,
                     cancels: self.cancels,
                     disks: self.disks,
+                    within_budget: self.within_budget,
                     old: self.old,
                     missing_files: self.missing_files,
                     power_cuts: self.power_cuts,
@@ -287,13 +291,6 @@ fn main() -> std::io::Result<ExitCode> {
     }
     writeln!(out, "{}", progress.summary())?;
     let failed = first_failed.into_inner();
-    // The bounds assume that the seeds choose their faults.
-    if let Some(text) = progress.find_excess().filter(|_| arguments.faults.is_empty()) {
-        writeln!(out, "{text}")?;
-        if failed == u64::MAX {
-            return Ok(ExitCode::FAILURE);
-        }
-    }
     if failed == u64::MAX && !arguments.trace {
         writeln!(out, "{count} seeds, no violation")?;
         return Ok(ExitCode::SUCCESS);
@@ -383,11 +380,6 @@ mod progress {
             drop(writeln!(std::io::stderr().lock(), "{line}"));
         }
 
-        /// Describes a double fault that has exceeded its bound.
-        pub(crate) fn find_excess(&self) -> Option<String> {
-            self.state.lock().ok()?.counts.double_faults.find_excess()
-        }
-
         /// Formats the totals of all histories.
         pub(crate) fn summary(&self) -> String {
             let elapsed = self.started_at.elapsed();
@@ -442,7 +434,7 @@ mod progress {
             let report = if counts.missing_files == chronik_sim::cluster::MissingFileCounts::default() {
                 report
             } else {
-                format!("{report}\ndeleted: {}", counts.missing_files)
+                format!("{report}\ndamaged: {}", counts.missing_files)
             };
             let report = if counts.rotations == 0 {
                 report
@@ -471,8 +463,8 @@ mod progress {
                 report
             } else {
                 format!(
-                    "{report}\ndeferred jobs: {}\nseeds per feature: {}\nrecognized double faults: {}",
-                    counts.jobs, counts.features, counts.double_faults
+                    "{report}\ndeferred jobs: {}\nseeds per feature: {}\nfault budget: {}",
+                    counts.jobs, counts.features, counts.budget
                 )
             };
             let idle = &state.idle_seeds;

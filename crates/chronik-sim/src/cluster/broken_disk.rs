@@ -1,5 +1,6 @@
 //! Planted bugs in the disk layer, and planted corruption of the final logs.
 
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use chronik_disk::{Disk, DiskFile, DiskLayer, DiskLock, FileLayer, OpenMode, Sim
 use chronik_protocol::records::BatchIter;
 
 use super::corruption;
+use super::disks::LOG_DIRS;
 use super::planted_bugs::PlantedBug;
 
 /// The positions of the last byte of a batch's base offset and the first byte of its leader epoch. The checksum covers
@@ -121,7 +123,9 @@ impl FileLayer for BrokenFile {
 
 /// Corrupts every non-empty segment on a disk at its last batch, or removes the first segments.
 pub(super) fn corrupt_logs(disk: &SimDisk, bug: PlantedBug) {
-    for path in corruption::segments(disk) {
+    let dirs = LOG_DIRS.into_iter().flat_map(|dir| disk.read_dir(Path::new(dir)).unwrap_or_default());
+    let names: BTreeSet<_> = dirs.map(|entry| entry.name).collect();
+    for path in names.iter().flat_map(|name| corruption::segments(disk, name)) {
         let bytes = disk.read_file(&path).unwrap_or_default();
         let sizes = BatchIter::new(&bytes).map_while(Result::ok).map(|batch| batch.bytes.len());
         let Some(last_size) = sizes.last() else { continue };

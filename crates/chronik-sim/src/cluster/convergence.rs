@@ -9,7 +9,7 @@ use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::{TopicId, TopicPartition};
 
 use super::broken_disk;
-use super::checkers::{PartitionKey, Rule, stored};
+use super::checkers::{PartitionKey, Rule};
 use super::clients::{Client, GROUP, OUTPUT_TOPIC, OWNED_PARTITIONS, POLITE_TIMEOUT_MS, Producer};
 use super::effects::position;
 use super::node::Node;
@@ -70,7 +70,7 @@ impl World {
         }
         self.heal();
         self.clients.iter_mut().for_each(Client::finish);
-        if !self.finish_operating() {
+        if !self.elect_if_offline() || !self.finish_operating() {
             return;
         }
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
@@ -116,10 +116,20 @@ impl World {
         self.check_registry();
         self.check_restored_offsets();
         self.check_undeleted_offsets();
-        self.read_everything(true);
+        if self.read_everything(true) {
+            self.check_losses();
+        }
         self.give_up_object();
         self.wait_for_remote_storage();
         self.wait_for_tables();
+    }
+
+    /// Checks that no record is lost silently, once the replicas have compared what they have set aside.
+    fn check_losses(&mut self) {
+        let find = |world: &Self| world.checkers.find_silent_loss(&world.nodes);
+        if let Some(text) = self.run_while(CONVERGENCE_MS_MAX, find) {
+            self.checkers.report(Rule::Survivors, text);
+        }
     }
 
     /// Waits until the nodes and the clients have caught up. Returns whether the history should continue.
@@ -302,19 +312,20 @@ impl World {
         }
     }
 
-    pub(super) fn not_started(&self) -> Option<String> {
+    pub(super) fn not_serving(&self) -> Option<String> {
         let expected_count =
             if self.are_joining() { self.plan.node_count } else { self.plan.bootstrap_count };
-        for node in &self.nodes[..expected_count] {
-            if node.serving().is_none() && !node.membership.is_gone() {
-                return Some(format!("node {} is not serving", node.id));
-            }
-        }
+        let mut nodes = self.nodes[..expected_count].iter();
+        let node = nodes.find(|node| node.serving().is_none() && !node.membership.is_gone())?;
+        Some(format!("node {} is not serving", node.id))
+    }
+
+    pub(super) fn not_started(&self) -> Option<String> {
         let is_set_up = self.clients.iter().all(|client| match client {
             Client::Admin(admin) => admin.is_idle(),
             _ => true,
         });
-        (!is_set_up).then(|| "topics are missing".to_owned())
+        self.not_serving().or_else(|| (!is_set_up).then(|| "topics are missing".to_owned()))
     }
 
     pub(super) fn not_converged(&self, is_done: impl Fn(&Producer) -> bool) -> Option<String> {
@@ -401,10 +412,11 @@ impl World {
                         "the high watermarks and log end offsets of {name} are {offsets:?}"
                     ));
                 }
+                let key = PartitionKey { topic: topic.id, partition: index.get() };
                 let positions = self.clients.iter().filter_map(|client| match client {
-                    // A lost marker may leave a transaction open.
+                    // A lost marker leaves a transaction open for minutes. The final reads wait for that.
                     Client::ReadCommittedConsumer(reader)
-                        if &*topic.name == OUTPUT_TOPIC && !self.checkers.has_lost_output() =>
+                        if &*topic.name == OUTPUT_TOPIC && self.checkers.is_guaranteed(key) =>
                     {
                         Some(reader.position(index.get()))
                     }
@@ -414,20 +426,14 @@ impl World {
                     return Some(format!("the read_committed consumer of {name} is at {position} of {last}"));
                 }
                 if topic.name.starts_with('t') {
-                    ends.push((PartitionKey { topic: topic.id, partition: index.get() }, last));
+                    ends.push((key, last));
                 }
             }
         }
-        for node in self.nodes.iter().filter(|node| node.disk.has_reversible_corruption()) {
-            let logs = node.process.as_ref().map(|process| process.logs.logs()).unwrap_or_default();
-            if let Some(text) =
-                logs.iter().find_map(|log| stored(&node.disk, log, self.plan.is_compacted).err())
-            {
-                return Some(format!("node {} has not repaired its disk: {text}", node.id));
-            }
-        }
-        if let Some(text) = self.missing.not_repaired(&self.nodes) {
+        if let Some(text) = self.not_repaired() {
             return Some(text);
+        } else if self.now_ms < self.missing.scrubbed_at_ms {
+            return Some("a damaged file may not be scrubbed yet".to_owned());
         }
         for client in &self.clients {
             let Client::Consumer(consumer) = client else { continue };

@@ -1,64 +1,150 @@
-//! Faults that destroy synced data: corrupt bits, lost segment files and lost disks.
+//! The ways to destroy synced data: flipped bits, deleted and shortened files, and emptied disks.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use chronik_disk::{Disk, OpenMode, SimDisk};
 use chronik_protocol::records::BatchIter;
-use chronik_types::Offset;
 
 use super::disks::LOG_DIRS;
+use super::node::DATA_DIR;
 use crate::rng::Rng;
 
-/// The first byte of a batch that its checksum covers. Kafka's readers cannot check the earlier bytes either.
+/// The first byte of a batch that its checksum covers.
 const COVERED_FROM: usize = 21;
 
-/// Flips a bit in a synced and committed batch of a random segment, and returns its location. Returns `None` if the
-/// segment has no such batch.
-///
-/// `committed_end` returns a partition's high watermark. Uncommitted records are spared, because they may have only one
-/// copy, and stay in the leader's memory until they are committed.
-pub(super) fn flip_bit(
-    disk: &SimDisk,
-    rng: &mut Rng,
-    committed_end: impl Fn(&str) -> Option<Offset>,
-) -> Option<String> {
-    let durable = disk.durable_copy();
-    let segments = segments(&durable);
-    if segments.is_empty() {
-        return None;
-    }
-    let path = &segments[rng.index(segments.len())];
-    let bytes = contents(&durable, path);
-    let end = path.parent().and_then(Path::file_name).and_then(|name| committed_end(name.to_str()?))?;
-    let mut ranges = Vec::new();
-    let mut start = 0;
-    for batch in BatchIter::new(&bytes).map_while(Result::ok) {
-        let next = start + batch.bytes.len();
-        if batch.header.last_offset().is_some_and(|last| last < end) {
-            ranges.push(start + COVERED_FROM..next);
-        }
-        start = next;
-    }
-    if ranges.is_empty() {
-        return None;
-    }
-    let range = ranges.swap_remove(rng.index(ranges.len()));
-    let position = range.start + rng.index(range.len());
-    disk.corrupt_reversibly(path, position as u64, 1 << rng.below(8)).ok()?;
-    Some(format!("{} at byte {position}", path.display()))
+/// What is destroyed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Directory,
+    FirstSegment,
+    MiddleSegment,
+    LastSegment,
+    /// The end of the last segment, from any byte on.
+    Tail,
+    /// A bit that a batch's checksum covers.
+    RecordBit,
+    /// A bit of a batch's base offset, length, leader epoch, magic byte or checksum.
+    HeaderBit,
+    /// An index, a producer snapshot, the leader epochs or the topic id.
+    OtherFile,
+    OtherFileBit,
+    /// A file outside the partitions' directories: the metadata log, a checkpoint, a journal or the registration.
+    NodeFile,
+    NodeFileBit,
+    /// All files.
+    Disk,
 }
 
-/// Permanently removes a random segment file.
-pub(super) fn lose_file(disk: &SimDisk, rng: &mut Rng) -> Option<PathBuf> {
-    let mut segments = segments(disk);
-    if segments.is_empty() {
-        return None;
+impl Target {
+    pub(super) const ALL: [Self; 12] = [
+        Self::Directory,
+        Self::FirstSegment,
+        Self::MiddleSegment,
+        Self::LastSegment,
+        Self::Tail,
+        Self::RecordBit,
+        Self::HeaderBit,
+        Self::OtherFile,
+        Self::OtherFileBit,
+        Self::NodeFile,
+        Self::NodeFileBit,
+        Self::Disk,
+    ];
+
+    /// Whether it belongs to no single replica.
+    pub(super) fn is_of_node(self) -> bool {
+        matches!(self, Self::NodeFile | Self::NodeFileBit | Self::Disk)
     }
-    let path = segments.swap_remove(rng.index(segments.len()));
-    disk.remove_file(&path).ok()?;
-    disk.sync_dir(path.parent()?).ok()?;
-    Some(path)
+
+    /// Chooses a file or directory. `segments` are those of one replica. Returns the target that it is.
+    pub(super) fn choose(self, disk: &SimDisk, segments: &[PathBuf], rng: &mut Rng) -> Option<(Self, PathBuf)> {
+        let mut any = |paths: &[PathBuf]| paths.get(rng.index(paths.len())).cloned();
+        let dir = segments.first().and_then(|it| it.parent());
+        let path = match self {
+            Self::Directory => dir?.to_owned(),
+            Self::MiddleSegment if 2 < segments.len() => any(&segments[1..segments.len() - 1])?,
+            Self::FirstSegment | Self::MiddleSegment => return Some((Self::FirstSegment, segments.first()?.clone())),
+            Self::LastSegment | Self::Tail => segments.last()?.clone(),
+            Self::RecordBit | Self::HeaderBit => any(segments)?,
+            Self::OtherFile | Self::OtherFileBit => {
+                let files = files_in(disk, dir?, self == Self::OtherFileBit);
+                any(&files.filter(|path| !is_segment(path)).collect::<Vec<_>>())?
+            }
+            Self::NodeFile | Self::NodeFileBit => {
+                let dirs = LOG_DIRS.into_iter().map(PathBuf::from).chain([metadata_dir()]);
+                any(&dirs.flat_map(|dir| files_in(disk, &dir, self == Self::NodeFileBit)).collect::<Vec<_>>())?
+            }
+            Self::Disk => DATA_DIR.into(),
+        };
+        Some((self, path))
+    }
+
+    /// Destroys the chosen file or directory, or a part of it. Returns the bit, if it has flipped one.
+    pub(super) fn destroy(self, disk: &SimDisk, path: &Path, rng: &mut Rng) -> io::Result<Option<FlippedBit>> {
+        let dir = path.parent().unwrap_or(path);
+        match self {
+            Self::Directory => disk.remove_dir_all(path)?,
+            Self::Disk => empty(disk, path)?,
+            Self::Tail => {
+                let file = disk.open(path, OpenMode::ReadWrite)?;
+                file.truncate(rng.below(file.len_bytes()?))?;
+                file.sync_data()?;
+            }
+            Self::RecordBit | Self::HeaderBit | Self::OtherFileBit | Self::NodeFileBit => {
+                return self.flip(disk, path, rng).map(Some);
+            }
+            Self::FirstSegment | Self::MiddleSegment | Self::LastSegment if rng.chance(50) => {
+                let with_indexes = files_in(disk, dir, false).filter(|it| it.file_stem() == path.file_stem());
+                with_indexes.into_iter().try_for_each(|path| disk.remove_file(&path))?;
+            }
+            _ => disk.remove_file(path)?,
+        }
+        disk.sync_dir(dir).map(|()| None)
+    }
+
+    fn flip(self, disk: &SimDisk, path: &Path, rng: &mut Rng) -> io::Result<FlippedBit> {
+        let bytes = contents(disk, path);
+        let mut ranges = Vec::new();
+        let mut start = 0;
+        for batch in BatchIter::new(&bytes).map_while(Result::ok).filter(|_| is_segment(path)) {
+            let (covered, end) = (start + COVERED_FROM, start + batch.bytes.len());
+            ranges.push(if self == Self::HeaderBit { start..covered } else { covered..end });
+            start = end;
+        }
+        let range = ranges.get(rng.index(ranges.len())).cloned().unwrap_or(0..bytes.len());
+        let (position, mask) = (range.start + rng.index(range.len()), 1 << rng.below(8));
+        disk.corrupt(path, position as u64, mask)?;
+        Ok(FlippedBit { path: path.to_owned(), position, byte: bytes.get(position).map(|it| it ^ mask) })
+    }
+}
+
+/// A byte with a flipped bit.
+#[derive(Clone, Debug)]
+pub(super) struct FlippedBit {
+    path: PathBuf,
+    position: usize,
+    byte: Option<u8>,
+}
+
+impl FlippedBit {
+    /// Whether a disk still has it.
+    pub(super) fn is_on(&self, disk: &SimDisk) -> bool {
+        contents(disk, &self.path).get(self.position).copied() == self.byte
+    }
+}
+
+pub(super) fn metadata_dir() -> PathBuf {
+    Path::new(DATA_DIR).join(chronik_broker::node::METADATA_DIR)
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
+}
+
+fn files_in(disk: &SimDisk, dir: &Path, needs_bytes: bool) -> impl Iterator<Item = PathBuf> + use<> {
+    let (entries, dir) = (disk.read_dir(dir).unwrap_or_default().into_iter(), dir.to_owned());
+    entries.filter(move |it| !it.is_dir && (0 < it.len_bytes || !needs_bytes)).map(move |it| dir.join(it.name))
 }
 
 /// Empties a log directory, as if its disk had been replaced.
@@ -70,28 +156,12 @@ pub(super) fn empty(disk: &SimDisk, root: &Path) -> io::Result<()> {
     disk.sync_dir(root)
 }
 
-/// The non-empty segment files of all logs.
-pub(super) fn segments(disk: &SimDisk) -> Vec<PathBuf> {
-    let dirs_in = |root: &'static str| {
-        let entries = disk.read_dir(Path::new(root)).unwrap_or_default().into_iter();
-        entries.filter(|entry| entry.is_dir).map(move |entry| Path::new(root).join(entry.name))
-    };
-    let mut found = Vec::new();
-    for dir in LOG_DIRS.into_iter().flat_map(dirs_in) {
-        let files = disk.read_dir(&dir).unwrap_or_default();
-        let logs = files.iter().filter(|file| file.name.ends_with(".log") && file.len_bytes > 0);
-        found.extend(logs.map(|file| dir.join(&file.name)));
-    }
-    found
+/// The non-empty segment files of a partition, in order.
+pub(super) fn segments(disk: &SimDisk, partition: &str) -> Vec<PathBuf> {
+    let files = LOG_DIRS.into_iter().flat_map(|root| files_in(disk, &Path::new(root).join(partition), true));
+    files.filter(|path| is_segment(path)).collect()
 }
 
 pub(super) fn contents(disk: &SimDisk, path: &Path) -> Vec<u8> {
-    let read = || {
-        let file = disk.open(path, OpenMode::Read)?;
-        let mut bytes = vec![0; usize::try_from(file.len_bytes()?).unwrap_or(0)];
-        let count = file.read_at(&mut bytes, 0)?;
-        bytes.truncate(count);
-        Ok::<_, io::Error>(bytes)
-    };
-    read().unwrap_or_default()
+    disk.read_file(path).unwrap_or_default()
 }

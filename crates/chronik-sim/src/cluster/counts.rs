@@ -3,8 +3,8 @@
 use std::fmt;
 use std::ops::AddAssign;
 
+use super::budget::BudgetCounts;
 use super::disks::DiskCounts;
-use super::double_faults::DoubleFaultCounts;
 use super::features::FeatureCounts;
 use super::jobs::JobCounts;
 use super::missing_files::MissingFileCounts;
@@ -58,12 +58,12 @@ pub struct Counts {
     pub operator: OperatorCounts,
     /// The events of nodes with several disks.
     pub disks: DiskCounts,
-    /// The deletions of files and directories.
+    /// The damage to files and directories.
     pub missing_files: MissingFileCounts,
     /// Transactional producers that received a new producer id, because the old one had no epoch left.
     pub rotations: u64,
-    /// The histories with a documented double fault.
-    pub double_faults: DoubleFaultCounts,
+    /// The histories inside and beyond the fault budget.
+    pub budget: BudgetCounts,
     /// The use of the schema registry.
     pub registry: RegistryCounts,
     /// The activity of Iceberg tables.
@@ -95,7 +95,7 @@ impl AddAssign for Counts {
         self.disks += other.disks;
         self.missing_files += other.missing_files;
         self.rotations += other.rotations;
-        self.double_faults += other.double_faults;
+        self.budget += other.budget;
         self.registry += other.registry;
         self.tables += other.tables;
     }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use chronik_broker::node::Task as NodeTask;
 use chronik_disk::{Crash, Disk as _, Fault as DiskFault, FaultRule, Operation};
 
+use super::budget::Scope;
 use super::effects::Task;
 use super::event::Event;
 use super::node::{DATA_DIR, Node};
@@ -73,13 +74,6 @@ impl Plan {
     pub(super) fn log_dirs(&self) -> Vec<PathBuf> {
         LOG_DIRS.iter().take(self.disk_count).map(PathBuf::from).collect()
     }
-
-    /// Whether the other replicas have all acknowledged records when one disk is lost.
-    pub(super) fn survives_a_lost_disk(&self) -> bool {
-        !self.is_flushed
-            && !self.admin.alters_min_insync
-            && self.removal.is_none_or(|removal| !removal.may_die)
-    }
 }
 
 impl Node {
@@ -131,7 +125,7 @@ impl World {
             return;
         }
         let node = self.rng.index(self.plan.node_count);
-        // A move would make a reversible corruption permanent.
+        // A move would copy a misread offset.
         if self.rng.chance(MOVE_PERCENT) && !self.plan.faults.iter().any(|fault| fault.changes_bits()) {
             self.move_a_log(node);
         }
@@ -158,41 +152,23 @@ impl World {
         ));
     }
 
-    /// Whether a disk of another node is full or has failed. A restart may then take its replicas out of their ISRs, and
-    /// leave the only in-sync one on a disk that is replaced. That is a known double fault.
-    pub(super) fn is_other_disk_out(&self, position: usize) -> bool {
-        self.nodes.iter().enumerate().any(|(other, node)| other != position && node.outage.is_some())
-    }
-
     fn begin_disk_outage(&mut self, position: usize) {
-        self.update_recoveries();
-        if self.nodes.iter().enumerate().any(|(other, node)| other != position && node.has_new_disk) {
-            return;
-        }
-        // A restored cluster may have fewer nodes, and its leaders download their records first.
-        let is_replicated = self.nodes[position].serving().is_some_and(|process| {
-            let image = process.node.image();
-            image
-                .topics()
-                .flat_map(|topic| topic.partitions())
-                .all(|(_, state)| 1 < state.isr.len() + state.elr.len())
-        });
-        let may_fail =
-            is_replicated && self.plan.survives_a_lost_disk() && !self.nodes.iter().any(|node| node.has_lost);
         let kinds = [OutageKind::Full, OutageKind::Repaired, OutageKind::Replaced];
-        let kind_count = kinds.len() - usize::from(self.is_other_disk_out(position));
+        let kind_count = if self.admits(position, Scope::Node) { kinds.len() } else { 1 };
         let outage = DiskOutage {
             dir: LOG_DIRS[1 + self.rng.index(self.plan.disk_count - 1)],
-            kind: kinds[if may_fail { self.rng.index(kind_count) } else { 0 }],
+            kind: kinds[self.rng.index(kind_count)],
             until_ms: self.now_ms + 100 + self.rng.below(2_500),
         };
         let node = &mut self.nodes[position];
         self.trace.record(format_args!("{} FAULT {outage:?} at node {}", self.now_ms, node.id));
         node.outage = Some(outage);
-        node.apply_outage();
         let is_full = outage.kind == OutageKind::Full;
-        node.has_lost |= !is_full;
-        node.has_new_disk |= outage.kind == OutageKind::Replaced;
+        if is_full {
+            node.apply_outage();
+        } else {
+            self.damage(position, Scope::Node, |world| world.nodes[position].apply_outage());
+        }
         self.counts.disks.filled += u64::from(is_full);
         self.counts.disks.failed += u64::from(!is_full);
     }

@@ -1,27 +1,21 @@
 //! Fault injection, and the repair of all faults at the end of a history.
-//!
-//! A machine that loses power may lose unsynced data. The cluster keeps every acknowledged record as long as fewer than
-//! `min.insync.replicas` machines have lost data and not yet caught up (KIP-966). Faults stay within that limit, unless
-//! every record is synced before it is acknowledged.
 
 use chronik_disk::{Crash, DiskState, Fault as DiskFault, FaultRule, Operation};
 use chronik_log::LogError;
-use chronik_metadata::MetadataLog as _;
-use chronik_types::{MonotonicMs, TopicPartition};
-use std::path::Path;
+use chronik_types::MonotonicMs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::corruption;
+use super::budget::Scope;
+use super::corruption::Target;
 use super::effects::{Task, node_id};
 use super::event::Event;
 use super::network::{Endpoint, FOREVER_MS};
-use super::node::{DATA_DIR, Excuse};
+use super::node::Excuse;
 use super::plan::Fault;
 use super::planted_bugs::PlantedBug;
-use super::removal::Membership;
 use super::watched_disk::Flip;
-use super::world::{CHECK_INTERVAL_MS, World};
+use super::world::World;
 
 /// How often a starting process checks its registration, as in the server.
 const READY_CHECK_MS: u64 = 20;
@@ -80,46 +74,16 @@ impl World {
                 let at_ms = self.now_ms + 1 + self.rng.below(40);
                 self.at(at_ms, Event::Kill { incarnation });
             }
-            Fault::PowerLoss => {
-                self.update_recoveries();
-                let lost_count = self.nodes.iter().filter(|node| node.has_lost).count();
-                let lost_max = usize::try_from(self.plan.min_insync - 1).unwrap_or(0);
-                // Synced records survive any power loss, unless another fault destroys synced data or a machine.
-                let is_safe = self.plan.is_flushed
-                    && self.nodes.iter().all(|node| node.membership != Membership::Dead)
-                    && !self.plan.faults.iter().any(|fault| fault.destroys_synced_data());
-                if !self.nodes[node].has_lost && lost_max <= lost_count && !is_safe {
-                    return false;
-                }
-                self.lose_power(node);
+            Fault::PowerLoss if self.admits(node, Scope::Unsynced) => self.lose_power(node),
+            Fault::PowerLossAndFile if self.admits(node, Scope::Node) => {
+                let any = Target::ALL[self.rng.index(Target::ALL.len())];
+                let target = if self.rng.chance(NEW_DISK_PERCENT) { Target::Disk } else { any };
+                return self.damage_under_load(node, target, |world| world.lose_power(node));
             }
-            Fault::PowerLossAndFile => {
-                self.update_recoveries();
-                let others = (0..self.plan.node_count).filter(|other| *other != node);
-                if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
-                    return false;
-                }
-                self.lose_power(node);
-                if self.rng.chance(NEW_DISK_PERCENT)
-                    && !self.is_other_disk_out(node)
-                    && corruption::empty(&self.nodes[node].disk, Path::new(DATA_DIR)).is_ok()
-                {
-                    self.nodes[node].has_new_disk = true;
-                    self.trace.record(format_args!("{} its disk is replaced with an empty one", self.now_ms));
-                    return true;
-                }
-                let Some(path) = corruption::lose_file(&self.nodes[node].disk, &mut self.rng) else {
-                    self.counts.faults.add(Fault::PowerLoss);
-                    return false;
-                };
-                self.trace.record(format_args!("{} {} is lost", self.now_ms, path.display()));
-                self.nodes[node].lost_file = Some(path);
+            Fault::PowerLossAll if self.admits_power_losses() => {
+                (0..self.plan.node_count).for_each(|node| self.lose_power(node));
             }
-            // If a machine is permanently lost, no complete replica might remain.
-            Fault::PowerLossAll if self.nodes.iter().any(|node| node.membership == Membership::Dead) => {
-                return false;
-            }
-            Fault::PowerLossAll => (0..self.plan.node_count).for_each(|node| self.lose_power(node)),
+            Fault::PowerLoss | Fault::PowerLossAndFile | Fault::PowerLossAll => return false,
             Fault::Shutdown => return self.request_shutdown(node),
             Fault::Pause => {
                 if self.nodes[node].process.is_none() {
@@ -147,10 +111,7 @@ impl World {
                 return !streams.is_empty();
             }
             Fault::SyncError => {
-                self.update_recoveries();
-                let others = (0..self.plan.node_count).filter(|other| *other != node);
-                let others_lost = others.filter(|other| self.nodes[*other].has_lost).count();
-                if self.nodes[node].process.is_none() || others_lost > 0 {
+                if self.nodes[node].process.is_none() || !self.admits(node, Scope::Unsynced) {
                     return false;
                 }
                 // Segments are rarely synced unless `flush.messages=1`, but the metadata log is synced often.
@@ -158,7 +119,7 @@ impl World {
                 self.nodes[node].disk.inject(FaultRule::once(Operation::Sync, path, DiskFault::Io));
                 self.nodes[node].sync_failed = true;
                 self.nodes[node].excuse_incarnation();
-                self.nodes[node].has_lost = true;
+                self.damage(node, Scope::Unsynced, |_| {});
                 return false;
             }
             Fault::DiskFull => {
@@ -179,36 +140,19 @@ impl World {
                 return false;
             }
             Fault::FlipRead => {
-                self.update_recoveries();
-                let others = (0..self.plan.node_count).filter(|other| *other != node);
-                if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
+                if !self.admits(node, Scope::Node) {
                     return false;
                 }
                 // During recovery, a process discards data that it reads incorrectly often enough.
-                self.nodes[node].has_lost |= self.nodes[node].process.is_none();
+                if self.nodes[node].process.is_none() {
+                    self.damage(node, Scope::Node, |_| {});
+                }
                 let bit = u8::try_from(self.rng.below(8)).unwrap_or(0);
                 let flip = Flip { position_bytes: self.rng.index(4_096), bit };
                 self.nodes[node].disk_faults.arm(flip);
                 return false;
             }
-            Fault::CorruptOnDisk => {
-                self.update_recoveries();
-                let others = (0..self.plan.node_count).filter(|other| *other != node);
-                if others.filter(|other| self.nodes[*other].has_lost).count() > 0 {
-                    return false;
-                }
-                let running = || self.nodes.iter().filter_map(|node| node.process.as_ref());
-                let logs: Vec<_> = running().flat_map(|process| process.logs.logs()).collect();
-                let committed_end = |name: &str| {
-                    let replicas = logs.iter().filter(|log| log.topic_partition().to_string() == name);
-                    replicas.map(|log| log.high_watermark()).max()
-                };
-                let location = corruption::flip_bit(&self.nodes[node].disk, &mut self.rng, committed_end);
-                let Some(location) = location else { return false };
-                self.trace.record(format_args!("{} corrupted {location}", self.now_ms));
-                self.nodes[node].has_lost = true;
-                self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
-            }
+            Fault::CorruptOnDisk => return self.damage_under_load(node, Target::RecordBit, |_| {}),
             Fault::ClockJump => {
                 let off_by_ms = i64::try_from(self.rng.below(7_200_000)).unwrap_or(0) - HOUR_MS;
                 self.nodes[node].clock.off_by_ms.store(off_by_ms, Ordering::Relaxed);
@@ -252,9 +196,8 @@ impl World {
         }
         let seed = self.rng.next_u64();
         let had_process = self.nodes[node].process.is_some();
-        self.end(node, Crash::PowerLoss { seed });
+        self.damage(node, Scope::Unsynced, |world| world.end(node, Crash::PowerLoss { seed }));
         self.nodes[node].boot += 1;
-        self.nodes[node].has_lost = true;
         // Unsynced data is now lost from memory too, not only from the disk.
         self.nodes[node].sync_failed = false;
         self.nodes[node].is_off = true;
@@ -286,9 +229,7 @@ impl World {
         // Respond to pending requests before the connections close.
         self.settle();
         let Some(mut process) = self.nodes[position].process.take() else { return };
-        self.nodes[position].was_killed = false;
         process.jobs.stop();
-        self.checkers.logs_closed(node_id(position), &process.logs);
         process.cleaner.abandon(now);
         let (incarnation, node) = (process.incarnation, Arc::clone(&process.node));
         drop(process);
@@ -327,41 +268,6 @@ impl World {
                 let text = format!("node {} failed to become ready: {error}", node.id);
                 self.process_failed(position, &text);
                 None
-            }
-        }
-    }
-
-    /// Clears `has_lost` on the nodes that have caught up, which means that they are back in all their ISRs.
-    pub(super) fn update_recoveries(&mut self) {
-        let newest = self
-            .nodes
-            .iter()
-            .filter_map(|node| Some(node.process.as_ref()?.handle.image()))
-            .max_by_key(|image| image.applied_index());
-        let Some(image) = newest else { return };
-        for (position, node) in self.nodes.iter_mut().enumerate() {
-            if !node.has_lost
-                || self.missing.concerns(position)
-                || node.sync_failed
-                || node.outage.is_some()
-                || node.disk.has_reversible_corruption()
-            {
-                continue;
-            }
-            let Some(process) = &node.process else { continue };
-            let is_registered = process.broker.cluster.registration(&image) == Some(false);
-            let is_in_sync = image.topics().all(|topic| {
-                topic.partitions().filter(|(_, state)| state.replicas.contains(&node.id)).all(
-                    |(partition, state)| {
-                        let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
-                        state.isr.contains(&node.id) && !node.is_rebooted_without_segment(&name, state)
-                    },
-                )
-            });
-            // Corruption that was not repaired has become a hole.
-            let has_hole = process.logs.logs_with_losses().iter().any(|log| log.hole().is_some());
-            if is_registered && is_in_sync && !has_hole {
-                (node.has_lost, node.has_new_disk, node.lost_file) = (false, false, None);
             }
         }
     }

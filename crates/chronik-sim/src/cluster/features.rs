@@ -9,12 +9,15 @@ use crate::rng::Rng;
 
 /// The percentage of seeds in which each feature is likely. Independent choices would rarely combine many.
 const DENSE_PERCENT: u64 = 4;
+/// The percentage of seeds that choose nothing beyond the fault budget. Some of the others stay inside by chance.
+const WITHIN_BUDGET_PERCENT: u64 = 35;
 
 impl Options {
     /// Adds the features that the seed chooses, and those that the others need. A forced feature changes no other draw.
     pub(super) fn complete(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0xfea7_0e55);
         let is_dense = rng.chance(DENSE_PERCENT);
+        self.within_budget |= Rng::new(seed ^ 0xb0d6_e700).chance(WITHIN_BUDGET_PERCENT) && self.mixed;
         let choices = [
             (&mut self.transactions, 25),
             (&mut self.consumer_protocol, 20),
@@ -38,6 +41,7 @@ impl Options {
         self.destination_remote |= rng.chance(35) && self.mixed && self.link;
         self.truncation |= rng.chance(30)
             && self.mixed
+            && !self.within_budget
             && self.link
             && !self.shares
             && !self.compacted
@@ -47,7 +51,7 @@ impl Options {
             && self.mixed
             && !self.schemas;
         let mut rng = Rng::new(seed ^ 0x01d_d18d);
-        for (is_on, percent) in [(&mut self.disks, 20), (&mut self.old, 20), (&mut self.missing_files, 25)] {
+        for (is_on, percent) in [(&mut self.disks, 20), (&mut self.old, 20), (&mut self.missing_files, 52)] {
             *is_on |= rng.chance(if is_dense { 60 } else { percent }) && self.mixed;
         }
         self.slow_disks |= rng.chance(if is_dense { 60 } else { 20 }) && self.mixed;
@@ -60,8 +64,9 @@ impl Options {
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
         self.remote |= self.restore || self.mistakes || self.undelete || self.schemas || self.tables;
-        self.power_cuts |= Rng::new(seed ^ 0x0ff_c075).chance(25)
+        self.power_cuts |= Rng::new(seed ^ 0x0ff_c075).chance(60)
             && self.mixed
+            && !self.within_budget
             && self.faults.is_empty()
             && !self.missing_files;
         // Histories with a bucket or a link choose such losses themselves, together with unclean elections.

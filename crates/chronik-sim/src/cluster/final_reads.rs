@@ -35,6 +35,8 @@ const POLL_MS: u64 = 5;
 const RETRY_MS: u64 = 50;
 /// How long all scans may stall. A reader that has left pins its block of the cache for five seconds (ADR 61).
 const STALL_MS_MAX: u64 = 60_000;
+/// How long a leader may need to end a transaction that no coordinator knows.
+const HANGING_MS_MAX: u64 = 300_000;
 
 /// The name of each partition's topic, and its replicas.
 type Assignment = BTreeMap<PartitionKey, (Arc<str>, Vec<NodeId>)>;
@@ -61,8 +63,8 @@ impl World {
         let Some(image) = self.newest_image() else { return self.checkers.is_ok() };
         let ids = image.topics().map(|topic| topic.id.0).collect();
         self.checkers.record(self.now_ms, Outcome::Success, Operation::ListTopics(ids));
-        // A lost marker may leave a transaction open.
-        let reads_output = 0 < self.plan.transactor_count && !self.checkers.has_lost_output();
+        let reads_output = 0 < self.plan.transactor_count;
+        self.run_while(HANGING_MS_MAX, Self::find_hanging_transaction);
         let mut assignment = Assignment::new();
         for topic in
             image.topics().filter(|it| it.name.starts_with('t') || reads_output && &*it.name == OUTPUT_TOPIC)
@@ -80,6 +82,14 @@ impl World {
             self.checkers.report(Rule::Convergence, format!("in the final reads: {text}"));
         }
         self.checkers.is_ok()
+    }
+
+    /// Describes a transaction that is open in a partition that may have lost its marker.
+    fn find_hanging_transaction(&self) -> Option<String> {
+        self.checkers.partition_states().find_map(|(key, state)| {
+            let log = self.nodes[position(state.leader?)].log(key).filter(|_| !self.checkers.is_guaranteed(key))?;
+            log.first_unstable_offset().map(|offset| format!("{key} has an open transaction at {offset}"))
+        })
     }
 
     fn scan_other_replicas(&mut self, original: &Assignment) -> Result<(), String> {

@@ -21,6 +21,7 @@
 
 mod addresses;
 mod broken_disk;
+mod budget;
 mod checkers;
 mod clients;
 mod convergence;
@@ -28,7 +29,6 @@ mod corruption;
 mod counts;
 mod direct;
 mod disks;
-mod double_faults;
 mod effects;
 mod event;
 #[cfg(test)]
@@ -66,10 +66,10 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub use budget::BudgetCounts;
 pub use checkers::{Finding, Rule};
 pub use counts::{Counts, FaultCounts, MessageCounts, RemoteCounts, ShareCounts};
 pub use disks::DiskCounts;
-pub use double_faults::{DoubleFault, DoubleFaultCounts};
 pub use features::FeatureCounts;
 pub use jobs::JobCounts;
 pub use missing_files::MissingFileCounts;
@@ -92,6 +92,8 @@ pub struct Options {
     pub faults: Vec<Fault>,
     /// Whether the seed chooses more features, in addition to those that are set here.
     pub mixed: bool,
+    /// Whether the seed chooses nothing that exceeds the fault budget. The other options still do.
+    pub within_budget: bool,
     /// Whether to compact the logs even if the seed does not choose to.
     pub compacted: bool,
     /// Whether to add transactional producers.
@@ -130,7 +132,7 @@ pub struct Options {
     pub disks: bool,
     /// Whether the cluster starts old.
     pub old: bool,
-    /// Whether to delete files and directories of logs.
+    /// Whether to delete, shorten and corrupt any files.
     pub missing_files: bool,
     /// Whether any number of machines lose power, and the topics are not flushed.
     pub power_cuts: bool,
@@ -171,7 +173,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     world.checkers.only = options.only;
     world.configure_checkers();
     world.counts.features = FeatureCounts::of(&world.plan);
-    world.counts.double_faults = DoubleFaultCounts::new(&world.plan);
+    world.counts.budget = BudgetCounts::of(&world.plan);
     world.add_link(options.is_traced);
     let logged = options.is_traced.then(LogLines::default);
     world.logged.clone_from(&logged);

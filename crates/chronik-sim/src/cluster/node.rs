@@ -1,7 +1,7 @@
 //! A simulated machine and its process. The process is the production node, with a simulated clock, network and disk.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,11 +12,12 @@ use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
 use chronik_config::Settings;
 use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions};
-use chronik_metadata::{MetadataLog as _, PartitionImage};
+use chronik_metadata::MetadataLog as _;
 use chronik_raft::{RaftConfig, RaftDriver, RaftHandle, RaftWriter};
 use chronik_remote::Store;
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
+use super::budget::Damage;
 use super::clients::SESSION_TIMEOUT_MS;
 use super::disks::DiskOutage;
 use super::effects::{
@@ -64,6 +65,9 @@ const COMPACTION_LAG_MS: u64 = 700;
 const REPLACED_AFTER_MS: u64 = 700;
 const SETTLING_MS: u64 = 300;
 
+/// `transaction.max.timeout.ms`, after which a leader looks for the coordinator of an open transaction.
+const TRANSACTION_TIMEOUT_MS_MAX: i32 = 10_000;
+
 /// A running broker process.
 pub(super) struct Process {
     pub(super) incarnation: Incarnation,
@@ -106,8 +110,6 @@ pub(super) struct Node {
     pub(super) moved_away: BTreeSet<TopicPartition>,
     /// Whether the machine is powered off.
     pub(super) is_off: bool,
-    /// Whether the last process was killed, and the machine has kept running since.
-    pub(super) was_killed: bool,
     /// Whether the operator keeps the node stopped.
     pub(super) is_held: bool,
     /// The process is paused until this time.
@@ -116,12 +118,10 @@ pub(super) struct Node {
     pub(super) full_until_ms: u64,
     /// The number of writes rejected for lack of space before the disk last became full.
     rejected_before: u64,
-    /// Whether the disk may have lost data that the node has not recovered yet.
-    pub(super) has_lost: bool,
-    /// Whether a whole disk is part of that loss.
-    pub(super) has_new_disk: bool,
-    /// The file that the disk has lost last in a power loss, even if it was synced.
-    pub(super) lost_file: Option<PathBuf>,
+    /// The losses that the node has not recovered from.
+    pub(super) damages: Vec<Damage>,
+    /// Whether one of them is a flipped bit in a batch, which consumers may read.
+    pub(super) has_flipped_batch: bool,
     /// Whether a sync has failed, which only a restart repairs.
     pub(super) sync_failed: bool,
     /// The number of failed syncs before the process started.
@@ -167,29 +167,17 @@ impl Node {
             membership: Membership::default(),
             moved_away: BTreeSet::new(),
             is_off: false,
-            was_killed: false,
             is_held: false,
             paused_until_ms: 0,
             full_until_ms: 0,
             rejected_before: 0,
-            has_lost: false,
-            has_new_disk: false,
-            lost_file: None,
+            damages: Vec::new(),
+            has_flipped_batch: false,
             sync_failed: false,
             failed_syncs_before: 0,
             is_stopping: false,
             excuse: Excuse::default(),
         }
-    }
-
-    /// Whether this member of a synced topic's ISR has lost a segment in its reboot. It may have no evidence of that, so
-    /// it stays a member, but leads only after a comparison of the logs (ADR 94).
-    pub(super) fn is_rebooted_without_segment(&self, name: &TopicPartition, state: &PartitionImage) -> bool {
-        let is_segment = |path: &PathBuf| {
-            path.extension().is_some_and(|it| it == "log")
-                && path.parent().is_some_and(|dir| dir.ends_with(name.to_string()))
-        };
-        state.rebooted.contains(&self.id) && self.lost_file.as_ref().is_some_and(is_segment)
     }
 
     /// Limits the disk's free space until the given time.
@@ -483,6 +471,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
             offsets_topic_num_partitions: 1,
             offsets_topic_replication_factor: plan.replication_factor,
             offsets_topic_segment_bytes: 1 << 20,
+            transaction_max_timeout_ms: TRANSACTION_TIMEOUT_MS_MAX,
             transaction_state_log_num_partitions: 2,
             transaction_state_log_replication_factor: plan.replication_factor,
             transaction_state_log_min_isr: plan.min_insync.into(),

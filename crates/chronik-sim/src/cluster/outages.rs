@@ -59,8 +59,7 @@ impl Outage {
     fn kill_and_shorten(&mut self, node: usize, kept_count: u64) {
         self.0.end(node, Crash::Process);
         let node = &self.0.nodes[node];
-        let path =
-            segments(&node.disk).into_iter().find(|it| it.parent().unwrap().ends_with(format!("{TOPIC}-0")));
+        let path = segments(&node.disk, &format!("{TOPIC}-0")).into_iter().next();
         let file = node.disk.open(&path.unwrap(), OpenMode::ReadWrite).unwrap();
         file.truncate(file.len_bytes().unwrap() * kept_count / RECORD_COUNT).unwrap();
     }

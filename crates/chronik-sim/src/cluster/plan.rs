@@ -23,7 +23,7 @@ pub enum Fault {
     CrashInWrite,
     /// A machine loses power, and with it some unsynced data.
     PowerLoss,
-    /// A machine loses power, and restarts with an empty disk or without one segment file, even a synced one.
+    /// A machine loses power, and restarts with any file damaged, or with an empty disk.
     PowerLossAndFile,
     /// All machines lose power at once. Histories with this fault use `flush.messages=1`.
     PowerLossAll,
@@ -135,7 +135,7 @@ pub(super) struct Plan {
     pub(super) age_ms: u64,
     /// Whether offsets, sequence numbers, producer ids and producer epochs start near their limits.
     pub(super) is_old: bool,
-    /// Whether files and directories of logs are deleted.
+    /// Whether any files are deleted, shortened and corrupted.
     pub(super) deletes_files: bool,
     /// Whether any number of machines lose power, while the topics are not flushed and allow no unclean elections.
     pub(super) cuts_power: bool,
@@ -241,11 +241,11 @@ impl Plan {
         plan.link = options
             .link
             .then_some(LinkPlan { has_bucket: options.destination_remote, truncates: options.truncation });
-        plan.registry = options.registry.then(|| RegistryPlan::draw(seed, &plan));
+        plan.registry = options.registry.then(|| RegistryPlan::draw(seed, &plan, options.within_budget));
         if options.remote {
             let may_change_faults =
                 options.faults.is_empty() && !options.new_addresses && !options.truncation;
-            let remote = RemotePlan::draw(seed, &mut plan, may_change_faults);
+            let remote = RemotePlan::draw(seed, &mut plan, may_change_faults, options.within_budget);
             let disaster = remote.disaster.or(options.restore.then_some(Disaster::UnderLoad));
             plan.remote.insert(remote).disaster = disaster;
             OperatorPlan::add_to(&mut plan, seed, &options);
@@ -285,8 +285,17 @@ impl Plan {
 
     /// Whether committed records may be lost.
     pub(super) fn is_lossy(&self) -> bool {
-        self.cuts_power
-            || self.link.is_some_and(|link| link.truncates)
+        self.cuts_power || self.has_unclean_elections()
+    }
+
+    /// The lowest `min.insync.replicas` that a topic may have.
+    pub(super) fn lowest_min_insync(&self) -> usize {
+        if self.admin.alters_min_insync { 1 } else { self.min_insync.unsigned_abs().into() }
+    }
+
+    /// Whether the clients' topics allow unclean elections.
+    pub(super) fn has_unclean_elections(&self) -> bool {
+        self.link.is_some_and(|link| link.truncates)
             || self.remote.as_ref().is_some_and(|remote| remote.is_lossy)
     }
 
@@ -327,10 +336,6 @@ impl Plan {
         if !chosen.is_empty() {
             faults = chosen.to_vec();
         }
-        // No replica may survive if all machines lose power and one disk also loses synced data.
-        if faults.contains(&Fault::PowerLossAll) {
-            faults.retain(|fault| !fault.destroys_synced_data());
-        }
         let all_lose_power = faults.contains(&Fault::PowerLossAll);
         let is_flushed = rng.chance(10) || all_lose_power;
         let sometimes =
@@ -346,13 +351,12 @@ impl Plan {
         let admin = AdminPlan {
             recreates: rng.chance(25),
             deletes_records: rng.chance(20),
-            // With `min.insync.replicas=1`, a single power loss can lose acknowledged records.
+            // `min.insync.replicas=1` has no budget for such faults.
             alters_min_insync: rng.chance(15) && !faults.iter().any(|fault| fault.loses_records()),
             reassigns: rng.chance(40),
             cancels_at_once: false,
         };
-        // Corruption in a compacted log may be unrepairable if its replicas were cleaned at different times. A misread
-        // offset also goes unnoticed if gaps are allowed.
+        // A misread offset goes unnoticed if gaps are allowed.
         let changes_bits = faults.iter().any(|fault| fault.changes_bits());
         let is_compacted = (compacted || rng.chance(20)) && !changes_bits;
         // These draws use a copy of the generator, so that they do not shift the other draws.
@@ -364,8 +368,7 @@ impl Plan {
         let has_spare = can_join && usize::from(replication_factor.unsigned_abs()) < all_count;
         let removal = (has_spare && aside.chance(LEAVES_PERCENT)).then(|| Removal {
             node: aside.index(all_count),
-            // With `min.insync.replicas=1`, the node may have the only copy of a record.
-            may_die: aside.chance(DIES_PERCENT) && !admin.alters_min_insync,
+            may_die: aside.chance(DIES_PERCENT),
         });
         Self {
             is_compacted,
@@ -460,9 +463,9 @@ impl Fault {
         matches!(self, Self::PowerLoss | Self::PowerLossAll | Self::SyncError) || self.destroys_synced_data()
     }
 
-    /// Whether the fault can alter the bytes that a broker reads.
+    /// Whether the fault can alter an offset that a broker reads.
     pub(super) fn changes_bits(self) -> bool {
-        matches!(self, Self::CorruptOnDisk | Self::FlipRead)
+        self == Self::FlipRead
     }
 
     /// Whether the fault can destroy or corrupt synced data.

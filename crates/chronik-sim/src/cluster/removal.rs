@@ -5,6 +5,7 @@ use chronik_disk::Crash;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::NodeId;
 
+use super::budget::Scope;
 use super::effects::node_id;
 use super::node::disk_id;
 use super::world::World;
@@ -85,17 +86,14 @@ impl World {
         }
     }
 
-    /// Fails a machine permanently, unless a node is still recovering lost data. Two losses would exceed the durability
-    /// guarantee.
+    /// Fails a machine permanently, if the budget allows it.
     fn fail_permanently(&mut self, node: usize) {
-        self.update_recoveries();
-        if self.nodes.iter().any(|node| node.has_lost) {
+        if !self.admits(node, Scope::Node) {
             return;
         }
         self.trace.record(format_args!("{} node {} fails permanently", self.now_ms, node_id(node)));
-        self.end(node, Crash::Process);
+        self.damage(node, Scope::Node, |world| world.end(node, Crash::Process));
         self.nodes[node].membership = Membership::Dead;
-        self.nodes[node].has_lost = true;
     }
 
     fn finish_removal(&mut self, node: usize) {
@@ -103,7 +101,7 @@ impl World {
         self.end(node, Crash::Process);
         self.nodes[node].membership = Membership::Left;
         // The cluster no longer depends on this node's data.
-        self.nodes[node].has_lost = false;
+        self.nodes[node].damages.clear();
         self.counts.nodes_removed += 1;
     }
 

@@ -92,7 +92,7 @@ impl Zones {
         let coordinator = usize::try_from(found.node_id - 1).unwrap();
         let request = InitProducerIdRequest {
             transactional_id: Some(ID.to_owned()),
-            transaction_timeout_ms: 60_000,
+            transaction_timeout_ms: 10_000,
             ..Default::default()
         };
         let given: InitProducerIdResponse = self.call(coordinator, 4, &request);

@@ -178,7 +178,7 @@ impl World {
         let (checkers, plan) = (&mut self.checkers, &self.plan);
         checkers.shares.plan = plan.shares;
         checkers.tables.plan = plan.tables;
-        checkers.remote.is_lossy = plan.is_lossy();
+        checkers.declare_losses(plan.is_lossy(), plan.has_unclean_elections());
         checkers.is_link_destination = plan.is_link_destination;
         checkers.remote.plan.clone_from(&plan.remote);
         checkers.remote.skew_ms = if plan.faults.contains(&Fault::ClockJump) { HOUR_MS } else { 0 };
@@ -194,7 +194,6 @@ impl World {
         let flip_count = self.flip_count();
         self.counts.faults.add_many(Fault::SyncError, failed_sync_count);
         self.counts.faults.add_many(Fault::FlipRead, flip_count);
-        self.counts.double_faults.merge(self.checkers.double_faults);
         self.counts.shares.dead_letters += self.checkers.shares.dead_letter_count();
         self.counts.tables += self.checkers.tables.counts;
     }
@@ -315,16 +314,18 @@ impl World {
                 self.advance_partial_failures();
                 self.clear_preferences();
                 self.draw_nearly_full_disks();
+                self.follow_repairs();
                 self.advance_missing_files();
                 self.advance_sessions();
                 self.checkers.check_nodes(&self.nodes);
                 self.check_remote();
                 self.operate_tables();
                 self.commit_positions();
-                if self.plan.faults.contains(&Fault::CorruptOnDisk)
-                    && self.nodes.iter().any(|node| node.disk.has_reversible_corruption())
-                {
-                    self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
+                for node in &mut self.nodes {
+                    node.has_flipped_batch &= !node.damages.is_empty();
+                    if node.has_flipped_batch {
+                        self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
+                    }
                 }
                 self.at(self.now_ms + CHECK_INTERVAL_MS, Event::Check);
             }
@@ -550,7 +551,7 @@ impl World {
     /// Ends a failed process and schedules a restart. This is a violation unless a disk fault justifies it.
     pub(super) fn process_failed(&mut self, node: usize, text: &str) {
         self.trace.record(format_args!("{} {text}", self.now_ms));
-        if !self.nodes[node].is_excused(self.now_ms) {
+        if !self.remove_damaged_files(node, text) && !self.nodes[node].is_excused(self.now_ms) {
             self.checkers.report(Rule::Panic, text.to_owned());
         }
         self.end(node, Crash::Process);
@@ -582,16 +583,8 @@ impl World {
                     "{now_ms} node {} starts, incarnation {}",
                     node.id, process.incarnation.number
                 ));
-                self.checkers.logs_recovered(node.id, &process.logs);
+                self.checkers.logs_recovered(&process.logs);
                 node.process = Some(process);
-                // Compaction and replaced disks remove records too.
-                if self.plan.cuts_power
-                    && !self.plan.is_compacted
-                    && self.plan.disk_count == 1
-                    && !node.was_killed
-                {
-                    self.checkers.record_survivors(node);
-                }
                 self.counts.registry.compacted_starts +=
                     u64::from(self.plan.registry.is_some() && has_compacted_schemas(node));
                 for peer in (0..self.plan.node_count).filter(|peer| *peer != position) {
@@ -613,7 +606,6 @@ impl World {
         let now_ms = self.now_ms;
         let node = &mut self.nodes[position];
         node.is_stopping = false;
-        node.was_killed = matches!(crash, Crash::Process) && (node.was_killed || node.process.is_some());
         // Faults armed for this process must not hit the next one.
         node.clear_faults();
         let Some(process) = node.process.take() else {
@@ -624,7 +616,6 @@ impl World {
         self.counts.exits += 1;
         self.counts.jobs.dropped += process.jobs.queued_count();
         let incarnation = process.incarnation;
-        self.checkers.logs_closed(node.id, &process.logs);
         // Destructors must not be able to write to the disk.
         node.disk.stop_after(0);
         self.ended.push(Arc::downgrade(&process.broker.cluster));

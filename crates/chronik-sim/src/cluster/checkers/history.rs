@@ -6,14 +6,11 @@ use std::ops::Range;
 
 use chronik_history::{
     Assertion, Call, Delivery, Operation, Outcome, Partition, Produce, ProducerEpoch, Read, Run, TopicConfig,
-    Violation,
 };
 use chronik_protocol::messages::{FetchResponse, MetadataResponse, ProduceResponse};
 use chronik_types::TopicId;
 
 use super::{Checkers, Finding, PartitionKey, Rule, Value};
-use crate::cluster::clients::OUTPUT_TOPIC;
-use crate::cluster::double_faults::DoubleFault;
 
 /// A request of a client.
 #[derive(Default)]
@@ -25,7 +22,7 @@ pub(in crate::cluster) struct Request {
 
 #[derive(Default)]
 pub(super) struct History {
-    calls: Vec<Call>,
+    pub(super) calls: Vec<Call>,
     /// The requests in flight, by client and token.
     in_flight: BTreeMap<(usize, u64), Request>,
 }
@@ -231,48 +228,15 @@ impl Checkers {
 
     /// Checks the calls so far. Their first violation replaces any other finding, which it precedes and may have caused.
     pub(in crate::cluster) fn check_history(&mut self) {
-        for violation in chronik_history::check(&self.history.calls) {
-            let rule = rule_of(violation.assertion);
-            if self.is_declared_loss(&violation) {
-                self.double_faults.recognize(DoubleFault::LostRecords);
-            } else if self.only.is_none_or(|only| only == rule) {
-                self.finding = Some(Finding { rule, text: violation.to_string() });
-                return;
-            }
-        }
-    }
-
-    /// Whether the plan allows the loss of committed records, and an earlier loss in that partition explains a violation.
-    fn is_declared_loss(&self, violation: &Violation) -> bool {
-        let key = violation.partition.map(key_of);
-        // A transaction spans partitions. A lost marker leaves its records to the next marker of their producer.
-        let is_output =
-            key.and_then(|key| self.names.get(&key.topic)).is_some_and(|name| name == OUTPUT_TOPIC);
-        let lost_ms =
-            if is_output { self.output_lost_since_ms() } else { key.and_then(|key| self.lost_since_ms(key)) };
-        match violation.assertion {
-            Assertion::Acknowledged
-            | Assertion::Order
-            | Assertion::Sequence
-            | Assertion::Atomicity
-            | Assertion::Isolation
-            | Assertion::Fencing
-            | Assertion::OneValue
-            | Assertion::StableReads
-            | Assertion::NoSkips => lost_ms.is_some_and(|lost_ms| lost_ms <= violation.at_ms),
-            // A later loss can make a committed transaction look aborted.
-            Assertion::TransactionOffsets => self.has_lost_output(),
-            Assertion::Retries
-            | Assertion::Sent
-            | Assertion::GroupOffsets
-            | Assertion::OneLeader
-            | Assertion::Topics
-            | Assertion::Deadline => false,
+        let violations = chronik_history::check(&self.guaranteed_calls());
+        let mut findings = violations.iter().map(|it| Finding { rule: rule_of(it.assertion), text: it.to_string() });
+        if let Some(finding) = findings.find(|it| self.only.is_none_or(|only| only == it.rule)) {
+            self.finding = Some(finding);
         }
     }
 }
 
-fn key_of(partition: Partition) -> PartitionKey {
+pub(super) fn key_of(partition: Partition) -> PartitionKey {
     PartitionKey { topic: TopicId(partition.topic), partition: partition.index }
 }
 

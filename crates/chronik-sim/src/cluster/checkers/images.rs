@@ -20,6 +20,7 @@ impl Checkers {
         let partition_epoch = state.partition_epoch.get();
         let name =
             || image.topic_by_id(topic).map_or_else(|| topic.to_string(), |topic| topic.name.to_string());
+        let is_new = !self.partitions.contains_key(&(topic, index, partition_epoch));
         let known =
             self.partitions.entry((topic, index, partition_epoch)).or_insert_with(|| Arc::clone(state));
         if **known != **state {
@@ -55,8 +56,12 @@ impl Checkers {
             None
         };
         let assigned = before.filter(|(_, before)| !before.replicas.is_empty());
-        if state.leader.zip(assigned).is_some_and(|(leader, (_, before))| !before.isr.contains(&leader)) {
-            self.records_lost(key);
+        if let Some((leader, (_, before))) = state.leader.zip(assigned)
+            && (!before.isr.contains(&leader) && !before.elr.contains(&leader)
+                || before.recovery_epoch != state.recovery_epoch)
+            && is_new
+        {
+            self.elected_uncleanly(key);
         }
         if let Some(what) = what {
             self.report(Rule::Images, format!("{}-{index} on node {node}: {what}: {state:?}", name()));

@@ -3,11 +3,11 @@
 
 mod aborts;
 mod compaction;
+mod excess;
 mod groups;
 mod heartbeat_groups;
 mod history;
 mod images;
-mod lost_records;
 mod mirrors;
 mod periodic;
 mod reassignments;
@@ -25,10 +25,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use chronik_history::{Operation, Outcome};
+use chronik_log::Log;
 use chronik_metadata::{MetadataImage, MirrorResets, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
-use super::double_faults::DoubleFaultCounts;
 use super::effects::{Incarnation, node_id};
 pub(super) use heartbeat_groups::Owner;
 pub(super) use history::Request;
@@ -75,7 +75,7 @@ pub enum Rule {
     Commits,
     /// C11: after the faults, writes and commits succeed in time.
     Deadline,
-    /// REPL-6: an acknowledged record that survives a power loss on any disk is served or set aside.
+    /// REPL-6: beyond the fault budget, nothing is lost silently, and exactly the lost records are set aside.
     Survivors,
     /// C7, REPL-1: within a leader epoch, the high watermark and the log start offset never decrease.
     Watermarks,
@@ -354,6 +354,12 @@ pub(super) struct PartitionKey {
     pub(super) partition: i32,
 }
 
+impl PartitionKey {
+    pub(super) fn of(log: &Log) -> Self {
+        Self { topic: log.topic_id(), partition: log.topic_partition().partition.get() }
+    }
+}
+
 impl fmt::Display for PartitionKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)
@@ -421,21 +427,13 @@ pub(super) struct Checkers {
     /// The highest offset in a `DeleteRecords` request, by topic name and partition. A delayed request can hit a later
     /// topic with the same name.
     deleted_before: BTreeMap<(String, i32), i64>,
-    /// The offsets among those that only the loss of a replica's first segments explains.
-    lost_starts: BTreeSet<(PartitionKey, i64)>,
     /// The offsets at which the partitions of an old cluster start.
     pub(super) first_offsets: BTreeMap<PartitionKey, i64>,
     /// The resets of each mirror partition, from the newest image that any process has had.
     mirror_resets: BTreeMap<PartitionKey, MirrorResets>,
-    /// The double faults that were recognized.
-    pub(super) double_faults: DoubleFaultCounts,
+    excess: excess::Excess,
     survivors: survivors::Survivors,
-    /// The replicas whose last process has exited before it applied their removal.
-    missed_removals: BTreeSet<(PartitionKey, NodeId)>,
-    lost: lost_records::LostRecords,
     watermarks: BTreeMap<(u64, PartitionKey, LeaderEpoch), (i64, i64)>,
-    /// The start offsets of heads that were still tiered while their topics were not.
-    untiered_starts: BTreeMap<PartitionKey, i64>,
     leaders: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), NodeId>,
     partitions: BTreeMap<(TopicId, PartitionIndex, i32), Arc<PartitionImage>>,
     created: BTreeMap<TopicId, String>,
@@ -510,6 +508,25 @@ impl Checkers {
         if let Some(earlier) = self.created.insert(id, name.to_owned()) {
             self.report(Rule::Images, format!("{name} was created with the id {id} of {earlier}"));
         }
+    }
+
+    pub(super) fn topic_name(&self, key: PartitionKey) -> &str {
+        self.names.get(&key.topic).map_or("?", String::as_str)
+    }
+
+    /// The newest state of a partition that any node has applied, unless its topic is deleted.
+    pub(super) fn partition_state(&self, key: PartitionKey) -> Option<&PartitionImage> {
+        let (topic, index) = (key.topic, PartitionIndex(key.partition));
+        let (_, state) = self.partitions.range((topic, index, i32::MIN)..=(topic, index, i32::MAX)).next_back()?;
+        (!self.is_deleted(topic) && !state.replicas.is_empty()).then_some(state)
+    }
+
+    /// The same for all partitions.
+    pub(super) fn partition_states(&self) -> impl Iterator<Item = (PartitionKey, &PartitionImage)> {
+        self.names.keys().flat_map(move |&topic| {
+            let keys = (0..).map(move |partition| PartitionKey { topic, partition });
+            keys.map_while(|key| Some((key, self.partition_state(key)?)))
+        })
     }
 
     fn topic_named(&mut self, name: &str, id: TopicId) {

@@ -39,7 +39,7 @@ impl Checkers {
                 let text = format!("node {}: a sync failed, but its log directory is still online", node.id);
                 self.report(Rule::FailedSync, text);
             }
-            self.observe_untiering(&process.logs);
+            self.observe_reports(&process.logs);
             // A process that has just started has an old image, and does not act as leader on it.
             let image = process.handle.image();
             if !process.startup.is_serving() || image.applied_index() < newest {
@@ -61,12 +61,12 @@ impl Checkers {
                     let missing = state.isr.iter().find_map(|member| {
                         let other = nodes.get(position(*member))?;
                         let process = other.process.as_ref()?;
-                        // A node that may have lost data reports this when it registers, and is then removed from the
-                        // ISR.
-                        if other.has_lost && process.broker.cluster.registration(&image) != Some(false) {
-                            return None;
-                        }
-                        if other.is_rebooted_without_segment(&name, state) {
+                        // A node that may have lost data reports this when it registers. It then leaves the ISR, or
+                        // leads only after a comparison of the logs (ADR 94).
+                        if other.is_damaged(key.into())
+                            && (process.broker.cluster.registration(&image) != Some(false)
+                                || state.rebooted.contains(member))
+                        {
                             return None;
                         }
                         // A node that has applied the topic's deletion no longer has the log. Its image may still show
@@ -96,7 +96,7 @@ impl Checkers {
                              member {member} ends at {end}",
                             node.id
                         );
-                        self.report_unless_lost(key.into(), Rule::InSync, text);
+                        self.report(Rule::InSync, text);
                     }
                 }
             }

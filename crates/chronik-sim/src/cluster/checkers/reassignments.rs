@@ -123,12 +123,12 @@ impl Checkers {
             };
             if leader_epoch != state.leader_epoch
                 || committed <= log.log_start_offset().get()
-                || node.disk.has_reversible_corruption()
+                || node.has_flipped_batch
             {
                 continue;
             }
             let partition = super::PartitionKey { topic: topic.id, partition: index.get() };
-            let may_lack = |gap| self.is_compacted || self.attribute_to_gap(partition, gap);
+            let may_lack = |gap| self.is_compacted || self.is_in_gap(partition, gap);
             let durable = stored_with_gaps(&node.disk.durable_copy(), &log, may_lack);
             let end =
                 durable.as_ref().ok().and_then(|batches| batches.last()).map_or(0, |last| last.end_offset);

@@ -10,7 +10,6 @@ use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 use serde_json::Value;
 
 use super::{Checkers, Rule, stored};
-use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
 use crate::cluster::registry::api::{CONTEXTS, Fate, Read, Schema, SchemaContext, Subject, Version};
 use crate::cluster::remote::SCHEMAS_TOPIC;
@@ -28,8 +27,6 @@ pub(in crate::cluster) struct RegistryHistory {
     /// Whether a link still has to create the topic. A registration would take its name.
     pub(in crate::cluster) awaits_mirror: bool,
     ids: BTreeMap<(SchemaContext, i64), (Schema, Place)>,
-    /// The ids that an earlier cluster assigned after a skip, whose record this cluster may lack.
-    skipped_ids: BTreeMap<(SchemaContext, i64), Schema>,
     /// The acknowledged versions that no client deletes permanently.
     versions: Vec<Version>,
     /// The topic's leader at the last acknowledgement.
@@ -73,9 +70,6 @@ impl Checkers {
     }
 
     fn id_seen_at(&mut self, key: (SchemaContext, i64), (schema, place): (Schema, Place)) {
-        if self.registry.skipped_ids.get(&key).is_some_and(|earlier| *earlier != schema) {
-            self.double_faults.recognize(DoubleFault::SameSkippedIds);
-        }
         let (earlier, earlier_place) = *self.registry.ids.entry(key).or_insert((schema, place));
         if earlier != schema {
             let ((context, id), Schema(one), Schema(other)) = (key, earlier, schema);
@@ -161,8 +155,6 @@ impl Checkers {
             // If the earlier cluster has skipped ids too, and that record is among the lost ones, both skip to the same ids.
             if *id <= IDS_SKIPPED_PER_LOSS || !may_lack_records {
                 self.id_seen_at(*key, (*schema, place));
-            } else {
-                self.registry.skipped_ids.insert(*key, *schema);
             }
         }
     }

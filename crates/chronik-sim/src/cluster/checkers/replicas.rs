@@ -9,7 +9,6 @@ use chronik_protocol::records::{BatchIter, RecordIter};
 use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 
 use super::super::clients::OUTPUT_TOPIC;
-use super::super::double_faults::DoubleFault;
 use super::super::effects::position;
 use super::super::node::Node;
 use super::super::shares::{DEAD_LETTER_TOPIC, STATE_TOPIC};
@@ -51,7 +50,7 @@ impl Checkers {
         for id in replicas {
             let node = &nodes[position(*id)];
             let log = node.process.as_ref().and_then(|process| process.logs.get(&name));
-            let may_lack = |gap| self.is_compacted || self.attribute_to_gap(key, gap);
+            let may_lack = |gap| self.is_compacted || self.is_in_gap(key, gap);
             // A partition whose log was never opened has no records.
             let stored = match &log {
                 Some(log) => match stored_with_gaps(&node.disk, log, may_lack) {
@@ -67,15 +66,12 @@ impl Checkers {
                 && !self.is_compacted
                 && let Some(text) = log.as_ref().and_then(|log| aborts::find_mismatch(log, &stored))
             {
-                self.report_unless_lost(key, Rule::Transactions, format!("{name} on node {id}: {text}"));
+                self.report_if_guaranteed(key, Rule::Transactions, format!("{name} on node {id}: {text}"));
             }
             let (begin, stored) = match log {
                 Some(log) => self.with_evicted(nodes, key, &log, stored),
                 None => (0, stored),
             };
-            if self.lost_starts.contains(&(key, begin)) {
-                self.double_faults.recognize(DoubleFault::LostFirstSegments);
-            }
             // The share coordinators prune their topic.
             if !self.may_start_at(key, begin) && &*topic.name != STATE_TOPIC {
                 let text = format!("{name} on node {id} starts at {begin}, beyond any requested deletion");
@@ -88,7 +84,7 @@ impl Checkers {
             let begin = begin.max(*other_begin);
             if self.is_compacted {
                 if let Some(text) =
-                    compaction::difference(&stored, batches, begin, self.has_lost_records(key))
+                    compaction::difference(&stored, batches, begin, !self.is_guaranteed(key))
                 {
                     self.report(Rule::SameBytes, format!("{name} on nodes {id} and {other}: {text}"));
                 }
@@ -135,7 +131,6 @@ impl Checkers {
                 values.insert(offset, value);
             }
         }
-        self.final_survivors(nodes, key, &values);
         self.final_shares(key, &values, &self.newest(&values));
         for (offset, value) in values {
             self.read(key, offset, value);

@@ -1,103 +1,198 @@
-//! REPL-6: an acknowledged record that has survived a power loss on any disk is served or set aside.
+//! REPL-6: no record is lost silently, also beyond the fault budget.
+//!
+//! An acknowledged record is served, or `status` lists it as set aside, unless a fault has destroyed its last copy. If
+//! that leaves a gap in the log, `status` reports the gap. It also reports a transaction that has changed its outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use chronik_history::{Call, Delivery, Operation, Outcome, Produce, Read};
 use chronik_log::{LogManager, read_set_aside_batches};
 use chronik_protocol::records::BatchIter;
-use chronik_types::{NodeId, PartitionIndex};
+use chronik_types::PartitionIndex;
 
+use super::history::key_of;
 use super::replicas::values_in;
-use super::{Checkers, PartitionKey, Rule, Value};
+use super::{Checkers, PartitionKey};
 use crate::cluster::corruption::{contents, segments};
-use crate::cluster::double_faults::DoubleFault;
-use crate::cluster::effects::position;
-use crate::cluster::node::{DATA_DIR, Node};
+use crate::cluster::disks::LOG_DIRS;
+use crate::cluster::node::Node;
 
-/// The acknowledged records that each node has recovered, by offset, and whether that replica was already removed.
-pub(super) type Survivors = BTreeMap<PartitionKey, BTreeMap<(i64, Value, NodeId), bool>>;
+type Value = chronik_history::Value;
 
-fn all_values(batches: &[u8]) -> Vec<(i64, Value)> {
-    BatchIter::new(batches).map_while(Result::ok).flat_map(|batch| values_in(batch.bytes)).collect()
+/// What a batch holds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Item {
+    Record(Value),
+    /// A transaction's marker, by its offset and leader epoch.
+    Marker(i64, i32),
 }
 
-/// The records in the directories that a node has renamed as stray.
-fn stray_values(node: &Node) -> BTreeSet<Value> {
-    let is_stray = |path: &&PathBuf| path.parent().is_some_and(|it| it.to_string_lossy().ends_with("-stray"));
-    let files = segments(&node.disk);
-    let values = files.iter().filter(is_stray).flat_map(|path| all_values(&contents(&node.disk, path)));
-    values.map(|(_, value)| value).collect()
+/// The contents of some partitions.
+#[derive(Default)]
+pub(in crate::cluster) struct Items(BTreeSet<(PartitionKey, Item)>);
+
+impl Items {
+    /// Adds the batches of a file, up to the first corrupt one.
+    fn add(&mut self, key: PartitionKey, bytes: &[u8]) {
+        let batches = BatchIter::new(bytes).map_while(Result::ok);
+        for batch in batches.take_while(|it| it.header.check_crc(it.bytes).is_ok()) {
+            let marker = Item::Marker(batch.header.base_offset.get(), batch.header.partition_leader_epoch.get());
+            self.0.extend(batch.header.attributes.is_control().then_some((key, marker)));
+            self.0.extend(values_in(batch.bytes).into_iter().map(|(_, it)| (key, Item::Record(it.into()))));
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Survivors {
+    /// The items whose last copy a fault has destroyed.
+    destroyed: Items,
+    /// The partitions for which `status` has reported lost offsets.
+    reported: BTreeSet<PartitionKey>,
 }
 
 impl Checkers {
-    /// Records the logs of a process that exits although the removal of their replicas is already committed.
-    pub(super) fn record_missed_removals(&mut self, node: NodeId, logs: &LogManager) {
-        self.missed_removals.retain(|(_, other)| *other != node);
-        for log in logs.logs() {
-            let (topic, index) = (log.topic_id(), log.topic_partition().partition);
-            let state =
-                self.partitions.range((topic, index, i32::MIN)..=(topic, index, i32::MAX)).next_back();
-            if state.is_some_and(|(_, state)| !state.replicas.contains(&node)) {
-                self.missed_removals.insert((PartitionKey { topic, partition: index.get() }, node));
+    /// What any disk has of the partitions that may lose records.
+    pub(in crate::cluster) fn stored_records(&self, nodes: &[Node]) -> Items {
+        let mut items = Items::default();
+        for (key, _) in self.partition_states().filter(|(key, _)| self.is_declared(*key)) {
+            for node in nodes {
+                self.add_stored(&mut items, node, key);
+            }
+        }
+        items
+    }
+
+    fn add_stored(&self, items: &mut Items, node: &Node, key: PartitionKey) {
+        for path in segments(&node.disk, &format!("{}-{}", self.topic_name(key), key.partition)) {
+            items.add(key, &contents(&node.disk, &path));
+        }
+        for dir in LOG_DIRS.map(Path::new) {
+            let batches = read_set_aside_batches(&node.disk, dir, key.topic, PartitionIndex(key.partition));
+            items.add(key, &batches.unwrap_or_default());
+        }
+    }
+
+    /// Compares the disks with what they had before a fault.
+    pub(in crate::cluster) fn records_destroyed(&mut self, before: Items, nodes: &[Node]) {
+        let after = self.stored_records(nodes);
+        self.survivors.destroyed.0.extend(before.0.difference(&after.0));
+    }
+
+    pub(super) fn observe_reports(&mut self, logs: &LogManager) {
+        let reported = logs.logs_with_losses().into_iter().filter(|log| 0 < log.lost_offset_count());
+        self.survivors.reported.extend(reported.map(|log| PartitionKey::of(&log)));
+    }
+
+    /// Describes a loss that `status` does not report, or a record that is set aside needlessly.
+    pub(in crate::cluster) fn find_silent_loss(&self, nodes: &[Node]) -> Option<String> {
+        let scans = self.history.calls.iter().filter_map(|call| match &call.operation {
+            Operation::Scan(read) => Some((key_of(read.partition), read)),
+            _ => None,
+        });
+        let scans: BTreeMap<_, _> = scans.filter(|(key, _)| self.partition_state(*key).is_some()).collect();
+        scans.into_iter().find_map(|(key, scan)| {
+            let text = self.find_in_partition(nodes, key, scan)?;
+            Some(format!("{}-{}: {text}", self.topic_name(key), key.partition))
+        })
+    }
+
+    fn find_in_partition(&self, nodes: &[Node], key: PartitionKey, scan: &Read) -> Option<String> {
+        let at_offset: BTreeMap<_, _> = scan.runs.iter().map(|run| (run.offset, run.first)).collect();
+        let served: BTreeSet<_> = at_offset.values().copied().collect();
+        let set_aside = set_aside_records(nodes, key);
+        if let Some((offset, value)) = set_aside.iter().find(|(offset, it)| at_offset.get(offset) == Some(it)) {
+            return Some(format!("{value} is set aside, although it is served at offset {offset}"));
+        }
+        let is_reported = !set_aside.is_empty() || self.survivors.reported.contains(&key);
+        let mut kept = Items(set_aside.iter().map(|(_, value)| (key, Item::Record(*value))).collect());
+        // A node that has left the cluster has taken its records along.
+        for node in nodes.iter().filter(|node| node.membership.is_gone()) {
+            self.add_stored(&mut kept, node, key);
+        }
+        let destroyed = &self.survivors.destroyed.0;
+        let has_lost_marker = destroyed.iter().any(|it| matches!(it, (other, Item::Marker(..)) if *other == key));
+        let commits = self.commit_outcomes();
+        let writes = self.writes_to(key);
+        writes.iter().filter(|(call, _)| call.outcome == Outcome::Success).find_map(|&(call, write)| {
+            let (value, item) = (write.first, (key, Item::Record(write.first)));
+            if let Delivery::Transactional(number) = write.delivery {
+                let is_changed = match commits.get(&number) {
+                    Some(Outcome::Success) => !served.contains(&value) && !destroyed.contains(&item),
+                    Some(Outcome::Unknown) => false,
+                    Some(Outcome::Refusal) | None => served.contains(&value),
+                };
+                let is_silent = is_changed && !is_reported && !has_lost_marker && !kept.0.contains(&item);
+                return (is_silent && !self.is_removed(&writes, call, write))
+                    .then(|| format!("the transaction of {value} has silently changed its outcome"));
+            }
+            let offset = write.offset?;
+            if served.contains(&value) || kept.0.contains(&item) || self.is_removed(&writes, call, write) {
+                None
+            } else if !destroyed.contains(&item) {
+                Some(format!("{value} at offset {offset} has survived, but is neither served nor set aside"))
+            } else {
+                let is_gap = offset < scan.offsets.end && !at_offset.contains_key(&offset) && !self.is_compacted;
+                (is_gap && !is_reported).then(|| format!("{value} is lost, and the gap at {offset} is not reported"))
+            }
+        })
+    }
+
+    fn writes_to(&self, key: PartitionKey) -> Vec<(&Call, &Produce)> {
+        let writes = self.history.calls.iter().filter_map(|call| match &call.operation {
+            Operation::Produce(write) if key_of(write.partition) == key => Some((call, write)),
+            _ => None,
+        });
+        writes.collect()
+    }
+
+    /// The most certain outcome of each transaction whose commit was requested.
+    fn commit_outcomes(&self) -> BTreeMap<u64, Outcome> {
+        let mut outcomes = BTreeMap::new();
+        for call in self.history.calls.iter().filter(|call| call.outcome != Outcome::Refusal) {
+            if let Operation::CommitTransaction { transaction, .. } = call.operation {
+                let outcome = outcomes.entry(transaction).or_insert(call.outcome);
+                *outcome = if call.outcome == Outcome::Success { call.outcome } else { *outcome };
+            }
+        }
+        outcomes
+    }
+
+    /// Whether retention, compaction or a deletion may have removed a record. A deletion that was requested after another
+    /// record had taken its offset has not.
+    fn is_removed(&self, writes: &[(&Call, &Produce)], call: &Call, write: &Produce) -> bool {
+        let (key, offset) = (key_of(write.partition), write.offset.unwrap_or(i64::MIN));
+        let others = || writes.iter().filter(|(_, other)| other.first != write.first);
+        let is_superseded = self.is_compacted
+            && write.key.is_some()
+            && others().any(|(later, other)| {
+                other.key == write.key && (call.start_ms <= later.end_ms || later.outcome == Outcome::Unknown)
+            });
+        let replaced = others().filter(|(later, it)| it.offset == write.offset && call.end_ms < later.end_ms);
+        let replaced_ms = replaced.map(|(later, _)| later.end_ms).min().unwrap_or(u64::MAX);
+        let is_deleted = self.history.calls.iter().any(|deletion| {
+            matches!(&deletion.operation, Operation::DeleteRecords { name, index, before }
+                if name == self.topic_name(key) && *index == key.partition && offset < *before)
+                && deletion.start_ms <= replaced_ms
+        });
+        is_superseded || is_deleted || offset < self.remote.expired_before(key)
+    }
+}
+
+/// The records that `status` lists as set aside, with their offsets.
+fn set_aside_records(nodes: &[Node], key: PartitionKey) -> Vec<(i64, Value)> {
+    let mut records = Vec::new();
+    for logs in nodes.iter().flat_map(|node| &node.process).map(|process| &process.logs) {
+        for file in logs.set_aside_files() {
+            let is_listed = (file.topic_id, file.partition.get()) == (key.topic, key.partition) && !file.is_pending;
+            let mut position = is_listed.then_some(0);
+            while let Some(chunk) = position.and_then(|position| logs.read_set_aside(&file, position).ok()) {
+                let batches = BatchIter::new(&chunk.batches).map_while(Result::ok);
+                records.extend(batches.flat_map(|it| values_in(it.bytes)).map(|(at, it)| (at, it.into())));
+                position = chunk.next_position;
             }
         }
     }
-
-    /// Records the logs of a node that has started with only synced data.
-    pub(in crate::cluster) fn record_survivors(&mut self, node: &Node) {
-        let files = segments(&node.disk);
-        for log in node.process.iter().flat_map(|process| process.logs.logs()) {
-            let key =
-                PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
-            let Some(acknowledged) = self.acknowledged.get(&key) else { continue };
-            let own = files.iter().filter(|path| path.starts_with(log.path()));
-            let values = own.flat_map(|path| all_values(&contents(&node.disk, path)));
-            let survivors = values.filter(|(offset, value)| acknowledged.get(offset) == Some(value));
-            let is_removed = self.missed_removals.contains(&(key, node.id));
-            self.survivors
-                .entry(key)
-                .or_default()
-                .extend(survivors.map(|(offset, value)| ((offset, value, node.id), is_removed)));
-        }
-    }
-
-    /// Checks them against the final records of a partition.
-    pub(super) fn final_survivors(
-        &mut self,
-        nodes: &[Node],
-        key: PartitionKey,
-        served: &BTreeMap<i64, Value>,
-    ) {
-        let Some(survivors) = self.survivors.get(&key) else { return };
-        let read = |node: &Node| {
-            let batches = read_set_aside_batches(
-                &node.disk,
-                Path::new(DATA_DIR),
-                key.topic,
-                PartitionIndex(key.partition),
-            );
-            all_values(&batches.unwrap_or_default())
-        };
-        // A retry may have stored a record again at another offset.
-        let kept: BTreeSet<_> =
-            nodes.iter().flat_map(read).map(|(_, value)| value).chain(served.values().copied()).collect();
-        let strays: Vec<_> = nodes.iter().map(stray_values).collect();
-        let missing = survivors.iter().filter(|((offset, value, node), _)| {
-            self.deleted_before(key) <= *offset
-                && !kept.contains(value)
-                && !nodes[position(*node)].membership.is_gone()
-        });
-        let (removed, lost): (Vec<_>, Vec<_>) = missing.partition(|((_, value, node), is_removed)| {
-            **is_removed || strays[position(*node)].contains(value)
-        });
-        if !removed.is_empty() {
-            self.double_faults.recognize(DoubleFault::UndoneRemoval);
-        }
-        if let Some(((offset, value, node), _)) = lost.first() {
-            let text = format!(
-                "{key} offset {offset}: {value:?} survived on node {node}, but is neither served nor set aside"
-            );
-            self.report(Rule::Survivors, text);
-        }
-    }
+    records
 }

@@ -1,7 +1,6 @@
 //! What the checkers of disks and of the bucket need to know about records: their values, deletions and corruption.
 
 use chronik_log::LogManager;
-use chronik_types::NodeId;
 
 use super::{Checkers, PartitionKey, Rule, Value};
 
@@ -38,13 +37,18 @@ impl Checkers {
         });
         if known != value && (is_stored || self.stored_first.contains(&(key, offset))) {
             let text = format!("{key} offset {offset} was {known:?}, but is {value:?} now");
-            self.report_unless_lost(key, Rule::OneValue, text);
+            self.report_if_guaranteed(key, Rule::OneValue, text);
         }
     }
 
     /// Records that a disk holds corrupt records until this time.
     pub(in crate::cluster) fn corrupt_until(&mut self, until_ms: u64) {
         self.corrupt_until_ms = self.corrupt_until_ms.max(until_ms + READ_MS_MAX);
+    }
+
+    /// Whether a read has returned a flipped bit, or a disk still has one.
+    pub(in crate::cluster) fn may_have_flips(&self) -> bool {
+        0 < self.flip_count || self.now_ms < self.corrupt_until_ms
     }
 
     /// Attributes a corrupt read to a bit flip, if one is unaccounted for. Each flip explains one read.
@@ -83,22 +87,19 @@ impl Checkers {
         *before = offset.max(*before);
     }
 
-    /// If committed records may be lost, lets a partition start after the first segments that a recovery has reported as
-    /// lost. An unclean election may choose that replica (ADR 61).
-    pub(in crate::cluster) fn logs_recovered(&mut self, node: NodeId, logs: &LogManager) {
-        self.compare_recovered(node, logs);
+    /// Notes the gaps that a recovery has found. Beyond the budget, a partition may also start after lost segments.
+    pub(in crate::cluster) fn logs_recovered(&mut self, logs: &LogManager) {
         for log in logs.logs() {
             let (name, start) = (log.topic_partition(), log.log_start_offset());
-            let key = PartitionKey { topic: log.topic_id(), partition: name.partition.get() };
+            let key = PartitionKey::of(&log);
             for gap in log.gaps() {
                 self.gap_recovered(key, gap);
             }
-            let Some(hole) = log.hole().filter(|hole| self.is_lossy() && *hole < start) else { continue };
+            let Some(hole) = log.hole().filter(|hole| !self.is_guaranteed(key) && *hole < start) else { continue };
             self.gap_recovered(key, hole..start);
             if log.config().is_tiered {
                 self.remote.first_segments_lost(key, start.get());
-            } else if !self.may_start_at(key, start.get()) {
-                self.lost_starts.insert((key, start.get()));
+            } else {
                 self.deletes_before(&name.topic, name.partition.get(), start.get());
             }
         }

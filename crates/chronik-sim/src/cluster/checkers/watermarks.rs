@@ -1,23 +1,10 @@
 //! C7: within a leader epoch, the high watermark, the last stable offset and the log start offset never decrease.
 
-use chronik_log::LogManager;
 use chronik_types::LeaderEpoch;
 
-use super::super::double_faults::DoubleFault;
 use super::{Checkers, PartitionKey, Rule};
 
 impl Checkers {
-    /// Notes the logs whose tiering is turned off, while their heads do not show that yet.
-    pub(super) fn observe_untiering(&mut self, logs: &LogManager) {
-        for log in logs.logs() {
-            if let Some(start) = log.remote_bounds().tiered_start.filter(|_| !log.config().is_tiered) {
-                let key =
-                    PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
-                self.untiered_starts.insert(key, start.get());
-            }
-        }
-    }
-
     /// Checks that the last stable offset in fetch responses never decreases within a leader epoch.
     pub(in crate::cluster) fn stable_offset(
         &mut self,
@@ -53,10 +40,7 @@ impl Checkers {
             );
             self.report(Rule::Watermarks, text);
         }
-        if log_start_offset < known_start && self.untiered_starts.get(&key) == Some(&log_start_offset) {
-            self.watermarks.entry((reader, key, epoch)).and_modify(|known| known.1 = log_start_offset);
-            self.double_faults.recognize(DoubleFault::UndoneUntiering);
-        } else if log_start_offset < known_start {
+        if log_start_offset < known_start {
             let text = format!(
                 "{key} in leader epoch {epoch}: the log start offset decreased from {known_start} to {log_start_offset}"
             );

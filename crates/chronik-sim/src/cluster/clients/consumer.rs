@@ -331,7 +331,7 @@ impl Consumer {
         let (mut expected, mut count) = (first, 0);
         for (offset, _) in &read.values {
             // A bit flipped in a base offset, which the checksum does not cover.
-            if *offset != expected && context.checkers.attribute_to_flip() {
+            if *offset != expected && !self.is_compacted && context.checkers.attribute_to_disk(context.now_ms) {
                 let text = format!("expected offset {expected}, but read {offset}");
                 context.trace.record(format_args!("{} {key}: {text}", context.now_ms));
                 break;
@@ -352,7 +352,7 @@ impl Consumer {
         }
         // An empty batch stands for offsets that compaction has removed, or that all replicas have lost.
         if expected < read.next_offset
-            && (self.is_compacted || context.checkers.attribute_to_gap(key, expected..read.next_offset))
+            && (self.is_compacted || context.checkers.is_in_gap(key, expected..read.next_offset))
         {
             expected = read.next_offset;
         }
@@ -380,7 +380,7 @@ impl Consumer {
             context.checkers.record(sent_ms, Outcome::Success, Operation::OutOfRange(key.into(), position));
             // As in Kafka, the log start offset is persisted only with the next checkpoint, so a power loss can bring
             // deleted records back. The consumer starts over only if the log may have become shorter.
-            if !context.checkers.attribute_to_loss(key) {
+            if context.checkers.is_guaranteed(key) {
                 return;
             }
         }

@@ -55,6 +55,8 @@ struct PartitionQueue {
     /// Whether the first batch last failed with `LEADER_NOT_AVAILABLE`: the leader is waiting for earlier batches, or
     /// there is no leader.
     is_blocked: bool,
+    /// Whether a batch was rejected for its sequence number, so that the later ones may be too.
+    is_broken: bool,
 }
 
 pub(in crate::cluster) struct Producer {
@@ -62,9 +64,6 @@ pub(in crate::cluster) struct Producer {
     is_idempotent: bool,
     /// Whether the producer uses `acks=all` and retries until each record is acknowledged.
     is_strict: bool,
-    /// Whether it drops its last batches instead of waiting a minute for a leader that has lost earlier ones (ADR 14).
-    /// One lossy history in eight waits.
-    is_impatient: bool,
     is_pipelining: bool,
     /// Whether a request has had no response. It may still arrive, so the producer keeps its id.
     has_lost_request: bool,
@@ -94,7 +93,6 @@ impl Producer {
             number: u32::try_from(number).unwrap_or(0),
             is_idempotent: is_idempotent && bug != Some(PlantedBug::DisableIdempotence),
             is_strict: is_idempotent,
-            is_impatient: plan.is_lossy() && !plan.load_ms.is_multiple_of(8),
             is_pipelining,
             has_lost_request: false,
             in_flight_max: if is_pipelining {
@@ -166,6 +164,11 @@ impl Producer {
         self.queues.values().all(|queue| queue.batches.is_empty() || queue.is_blocked)
     }
 
+    /// After a rejection, the application completes its other batches, and starts over with a new producer.
+    fn needs_new_id(&self) -> bool {
+        self.queues.values().any(|queue| queue.is_broken)
+    }
+
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
         if context.now_ms < self.wakes_at_ms {
             return;
@@ -181,7 +184,7 @@ impl Producer {
             };
             context.call(node, INIT_VERSION, &request, INIT);
         }
-        let may_begin = !self.is_finishing && (self.id.is_some() || !self.is_idempotent);
+        let may_begin = !self.is_finishing && !self.needs_new_id() && (self.id.is_some() || !self.is_idempotent);
         if may_begin && self.next_at_ms <= context.now_ms {
             self.begin_batch(context);
             self.next_at_ms = context.now_ms + 1 + context.rng.below(self.pause_ms * 2);
@@ -332,7 +335,8 @@ impl Producer {
                 let response = context.read::<ProduceResponse>(received, VERSION);
                 self.has_lost_request |= response.is_none();
                 self.on_produce_response(context, token, key, response);
-                if self.is_pipelining && !self.has_lost_request && self.sent.is_empty() && self.is_idle() {
+                let wants_new_id = self.is_pipelining && !self.has_lost_request || self.needs_new_id();
+                if wants_new_id && self.sent.is_empty() && self.is_idle() {
                     (self.id, self.queues) = Default::default();
                 }
             }
@@ -368,7 +372,6 @@ impl Producer {
         if position == 0 {
             queue.is_blocked = error == ErrorCode::LeaderNotAvailable;
         }
-        let partition = PartitionKey { topic: key.0, partition: key.1 };
         let is_rejected = matches!(error, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
             && position == 0;
         let is_hidden = !is_strict && context.bug == Some(PlantedBug::ReportStoredAsRefused);
@@ -383,7 +386,7 @@ impl Producer {
         {
             context.conclude(Outcome::Refusal);
         }
-        if is_rejected {
+        if is_rejected && !std::mem::replace(&mut queue.is_broken, true) {
             context.checkers.conclude_out_of_sequence(&context.request);
         }
         match error {
@@ -418,18 +421,7 @@ impl Producer {
                 }
                 return;
             }
-            // Earlier batches are lost. The application starts over with a new producer.
-            _ if is_rejected && context.checkers.attribute_to_loss(partition)
-                || queue.is_blocked && self.is_impatient && self.is_finishing =>
-            {
-                // The batches that it gives up may still arrive, after those of the new producer.
-                for (&(topic, partition), _) in self.queues.iter().filter(|(_, it)| !it.batches.is_empty()) {
-                    context.checkers.records_lost(PartitionKey { topic, partition });
-                }
-                (self.id, self.queues, self.sent) = Default::default();
-                return;
-            }
-            // The leader has forgotten that it has stored this batch. The application sees an unknown outcome.
+            // The leader has lost earlier batches, or forgotten this one. The application sees an unknown outcome.
             _ if is_rejected => {
                 queue.batches.remove(position);
                 return;

@@ -267,10 +267,10 @@ impl Scan {
             let is_gap = position < base
                 && !is_compacted
                 && !context.checkers.may_start_at(self.key, base)
-                && !context.checkers.attribute_to_gap(self.key, position..base);
+                && !context.checkers.is_in_gap(self.key, position..base);
             // The checksum does not cover the base offset, so a flipped bit there may move the batch by any distance.
-            let is_flipped = base != position && 0 < context.checkers.flip_count;
-            if is_flipped && !is_gap || is_gap && context.checkers.attribute_to_flip() {
+            let is_flipped = base != position && context.checkers.may_have_flips();
+            if is_flipped && !is_gap || is_gap && context.checkers.attribute_to_disk(context.now_ms) {
                 self.requests_left = self.requests_left.min(1);
                 self.position = Some(position.max(end.min(data.high_watermark)));
                 return Ok(());

@@ -76,7 +76,7 @@ fn destination_plan(source: &Plan, link: LinkPlan, rng: &mut Rng) -> Plan {
         (source.disk_count, source.age_ms, source.deletes_files);
     plan.has_slow_disks = source.has_slow_disks;
     if link.has_bucket {
-        let mut remote = RemotePlan::draw(rng.next_u64(), &mut plan, false);
+        let mut remote = RemotePlan::draw(rng.next_u64(), &mut plan, false, true);
         (remote.retention_ms, remote.retention_bytes, remote.disaster) = (None, None, None);
         // A mirror cannot be truncated into its tiered records.
         remote.tiered = remote.tiered.map(|is_tiered| is_tiered && !source.is_compacted && !link.truncates);
@@ -105,7 +105,7 @@ impl World {
         let mut destination = Self::new(seed, plan, rng, bug, is_traced);
         destination.checkers.registry.awaits_mirror = true;
         destination.configure_checkers();
-        destination.checkers.remote.is_lossy = link.truncates;
+        destination.checkers.declare_losses(link.truncates, link.truncates);
         destination.checkers.only = self.checkers.only;
         self.link = Some(Box::new(Link {
             destination,
@@ -147,7 +147,6 @@ impl World {
             self.trace.record(format_args!("DESTINATION {line}"));
         }
         *traced_count = destination.trace.lines().len();
-        self.checkers.double_faults.merge(destination.checkers.double_faults);
         if let Some(finding) = destination.checkers.finding() {
             self.checkers.report(finding.rule, format!("at the destination: {}", finding.text));
         }

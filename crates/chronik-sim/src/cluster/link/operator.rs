@@ -205,6 +205,7 @@ impl World {
         self.retry(|source| {
             if heal_at_ms <= source.now_ms && !source.destination()?.is_healed {
                 source.destination()?.heal();
+                source.destination()?.elect_if_offline();
             }
             source.promote(&topics).map_err(|cause| format!("the promotion is refused: {cause}"))
         })?;
@@ -214,6 +215,7 @@ impl World {
     /// Lets this destination converge, and checks that the group continues at these offsets.
     pub(super) fn check_moved_group(&mut self, offsets: &Offsets) -> Result<(), String> {
         self.heal();
+        self.elect_if_offline();
         self.retry(|world| world.not_converged(Producer::is_idle).map_or(Ok(()), Err))?;
         let mut copied = self.committed_offsets(GROUP)?;
         // The mirror of a topic that the source has deleted keeps its offsets, and is not promoted.

@@ -29,13 +29,13 @@ pub(super) struct RegistryPlan {
 
 impl RegistryPlan {
     /// Draws the parameters with a generator of its own.
-    pub(super) fn draw(seed: u64, plan: &Plan) -> Self {
+    pub(super) fn draw(seed: u64, plan: &Plan, within_budget: bool) -> Self {
         let rng = &mut Rng::new(seed ^ 0x5c4e_3a58);
         Self {
             // A cluster may be restored to node 1 alone.
             node_without_port: rng.chance(25).then_some(NodeId(2)),
             is_mirrored: plan.link.is_some(),
-            failover_after_ms: (rng.chance(50) && plan.link.is_some()).then(|| rng.below(plan.load_ms / 2)),
+            failover_after_ms: (rng.chance(50) && plan.link.is_some() && !within_budget).then(|| rng.below(plan.load_ms / 2)),
         }
     }
 

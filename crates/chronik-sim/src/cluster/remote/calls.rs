@@ -52,8 +52,6 @@ pub(in crate::cluster) struct SharedBucket {
     down_until_ms: BTreeMap<usize, u64>,
     /// How many downloads of each object in a row were chosen for corruption, by node.
     corruption_counts: BTreeMap<(usize, String), u32>,
-    /// Whether a node has had reason to take an intact manifest for corrupt.
-    pub(super) had_unreadable_manifest: bool,
 }
 
 impl SharedBucket {
@@ -67,7 +65,6 @@ impl SharedBucket {
             writes: None,
             down_until_ms: BTreeMap::new(),
             corruption_counts: BTreeMap::new(),
-            had_unreadable_manifest: false,
         }
     }
 
@@ -82,15 +79,11 @@ impl SharedBucket {
         self.waiting.clear();
     }
 
-    /// Three corrupt downloads in a row count as a corrupt checkpoint, for which a node may refuse a restore.
+    /// Three corrupt downloads in a row count as a corrupt object. For a checkpoint or a manifest, that is a damaged bucket.
     fn allows_corruption(&mut self, node: usize, key: &str, is_chosen: bool) -> bool {
         let count = self.corruption_counts.entry((node, key.to_owned())).or_default();
         *count = if is_chosen { *count + 1 } else { 0 };
-        if key.starts_with(chronik_remote::checkpoint::PREFIX) {
-            return (1..3).contains(count);
-        }
-        self.had_unreadable_manifest |= 3 <= *count && key.ends_with(".manifest");
-        is_chosen
+        is_chosen && (*count < 3 || !key.starts_with(chronik_remote::checkpoint::PREFIX) && !key.ends_with(".manifest"))
     }
 
     /// The metadata files of tables have no checksums, so they are only truncated.

@@ -67,8 +67,6 @@ pub(in crate::cluster) struct RemoteHistory {
     pub(in crate::cluster) plan: Option<RemotePlan>,
     /// How far a wall clock may be ahead.
     pub(in crate::cluster) skew_ms: i64,
-    /// Whether committed records may be lost.
-    pub(in crate::cluster) is_lossy: bool,
     /// The offsets that the groups of a restored cluster may have.
     restorable_offsets: BTreeMap<offsets::OffsetKey, offsets::Restorable>,
     catalog: Catalog,
@@ -100,18 +98,13 @@ impl RemoteHistory {
 }
 
 impl Checkers {
-    /// Whether committed records may be lost in this history.
-    pub(in crate::cluster) fn is_lossy(&self) -> bool {
-        self.remote.is_lossy
-    }
-
     /// The newest image that any node has applied, in a history with remote storage.
     pub(in crate::cluster) fn newest_image(&self) -> Option<Arc<MetadataImage>> {
         self.remote.image.clone()
     }
 
     fn name_of(&self, key: PartitionKey) -> String {
-        format!("{}-{}", self.names.get(&key.topic).map_or("?", String::as_str), key.partition)
+        format!("{}-{}", self.topic_name(key), key.partition)
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use chronik_log::Log;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_remote::evidence::Doubt;
 use chronik_remote::hold::Hold;
@@ -13,10 +12,8 @@ use chronik_types::NodeId;
 
 use super::tiered_logs;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
-use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::effects::Incarnation;
 use crate::cluster::node::Node;
-use crate::cluster::remote::Mistake;
 use crate::cluster::remote::contents::Object;
 
 /// What evictions are compared with.
@@ -28,17 +25,6 @@ pub(super) struct Proofs {
     local: BTreeMap<(Incarnation, PartitionKey), Range<i64>>,
     /// The last leader that has skipped records that it had lost, and the local start that it has chosen.
     skips: BTreeMap<PartitionKey, (NodeId, i64)>,
-}
-
-/// Whether a follower's log starts where its leader's does.
-fn has_leader_start(nodes: &[Node], follower: NodeId, log: &Log) -> bool {
-    nodes.iter().filter(|node| node.id != follower).any(|node| {
-        let Some(process) = node.serving() else { return false };
-        let (image, name) = (process.handle.image(), log.topic_partition());
-        let leader = image.topic_by_id(log.topic_id()).and_then(|it| it.partition(name.partition)?.leader);
-        leader == Some(node.id)
-            && process.logs.get(name).is_some_and(|it| it.log_start_offset() == log.log_start_offset())
-    })
 }
 
 impl Checkers {
@@ -69,9 +55,10 @@ impl Checkers {
         }
     }
 
-    /// Checks that no replica has evicted records whose object is lost or in the wrong bucket, unless it was seen before.
+    /// Checks that no replica has evicted records whose object is lost or in the wrong bucket, unless it was seen before, or the
+    /// records are set aside.
     pub(in crate::cluster) fn check_proofs(&mut self, store: &MemoryBucket, nodes: &[Node]) {
-        if self.is_lossy() {
+        if self.may_lose_records() {
             self.observe_skips(nodes);
         }
         let (former, is_replaced) = (std::mem::take(&mut self.remote.proofs.local), self.is_replaced(store));
@@ -90,12 +77,16 @@ impl Checkers {
                 .find(|it| {
                     (is_replaced || self.remote.catalog.lost.contains_key(&it.key))
                         && !self.remote.proofs.read.contains(&it.key)
+                        && !self.has_proven_copy(store, it)
                 });
-            if unproven.is_some_and(|object| self.is_repair_in_older_copy(store, object)) {
-                self.double_faults.recognize(DoubleFault::RepairInOlderCopy);
-            } else if unproven.is_some() && before.end < start && has_leader_start(nodes, node.id, &log) {
-                self.double_faults.recognize(DoubleFault::DiscardedLaggingLog);
-            } else if let Some(object) = unproven {
+            let is_set_aside = |object: &Object| {
+                process.logs.set_aside_files().iter().any(|file| {
+                    (file.topic_id, file.partition.get()) == (key.topic, key.partition)
+                        && file.offsets.start.get() < object.span.end_offset
+                        && object.span.base_offset < file.offsets.end.get()
+                })
+            };
+            if let Some(object) = unproven.filter(|it| !is_set_aside(it)) {
                 let text = format!(
                     "node {} has evicted {evicted:?}, but the cluster's bucket lacks {}",
                     node.id, object.key
@@ -105,8 +96,8 @@ impl Checkers {
         }
     }
 
-    /// Whether an object is only in an older copy of the bucket, and replaces one that a node has seen in the right bucket.
-    fn is_repair_in_older_copy(&self, store: &MemoryBucket, object: &Object) -> bool {
+    /// Whether the bucket has the records of an object in another one, which a node has seen there.
+    fn has_proven_copy(&self, store: &MemoryBucket, object: &Object) -> bool {
         let partition = |object: &Object| split_key(&object.key).map(|(partition, _)| partition);
         let is_replaced = |other: &Object| {
             partition(other) == partition(object)
@@ -115,8 +106,7 @@ impl Checkers {
                 && self.remote.proofs.read.contains(&other.key)
                 && store.objects().contains_key(&other.key)
         };
-        self.remote.plan.as_ref().is_some_and(|plan| plan.operator.mistake == Some(Mistake::OlderCopyMounted))
-            && self.remote.catalog.objects.values().any(|other| is_replaced(other))
+        self.remote.catalog.objects.values().any(|other| is_replaced(other))
     }
 
     /// Checks a deletion that a node with this image sends.

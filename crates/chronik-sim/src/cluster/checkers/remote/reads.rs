@@ -10,7 +10,6 @@ use chronik_types::Offset;
 use crate::cluster::checkers::replicas::Stored;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
 use crate::cluster::clients::is_abort_marker;
-use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
 use crate::cluster::remote::UNDELETED_TOPIC;
 use crate::cluster::remote::contents::{Record, records_of};
@@ -41,7 +40,7 @@ impl Checkers {
     /// Checks the error `OFFSET_OUT_OF_RANGE` for an offset that a leader has returned before.
     pub(in crate::cluster) fn out_of_range(&mut self, image: &MetadataImage, key: PartitionKey, offset: i64) {
         let is_uploaded = image.remote_head(key.into()).is_some_and(|head| offset < head.end_offset());
-        if !self.may_start_at(key, offset + 1) && (is_uploaded || !self.attribute_to_loss(key)) {
+        if !self.may_start_at(key, offset + 1) && (is_uploaded || self.is_guaranteed(key)) {
             let text = format!("{} offset {offset} is retained, but out of range", self.name_of(key));
             self.report(Rule::RemoteReads, text);
         }
@@ -94,20 +93,14 @@ impl Checkers {
         let mut records = decided_records(&stored);
         records.retain(|(offset, _)| start <= *offset);
         // If a marker was lost before its upload, only the object's trailer has the outcome of an evicted transaction.
-        if self.has_lost_records(key) || self.remote.plan.as_ref().is_some_and(|plan| plan.origin.is_some()) {
+        if !self.is_guaranteed(key) || self.remote.plan.as_ref().is_some_and(|plan| plan.origin.is_some()) {
             for (offset, record) in records.iter_mut().filter(|(offset, _)| *offset < local_start) {
                 record.is_aborted = uploads.records.get(offset).map_or(record.is_aborted, |it| it.is_aborted);
             }
         }
         // A leader that has lost a marker and skipped its transaction cannot end it for its followers (ADR 61).
-        let (is_lossy, mut double_faults) = (self.has_lost_records(key), self.double_faults);
-        let mut lacks_marker = |offset: Offset| {
-            let is_lost = is_lossy && follows_leader_without(nodes, log, offset);
-            if is_lost {
-                double_faults.recognize(DoubleFault::LostMarker);
-            }
-            is_lost
-        };
+        let lacks_marker = |offset| !self.is_guaranteed(key) && follows_leader_without(nodes, log, offset);
+        // The cluster may adopt the marker that a clone has uploaded, although a replica has its own with that outcome.
         let cloned =
             self.remote.clone_checkpoint.as_ref().and_then(|(_, image)| image.remote_head(key.into()));
         let (cloned_end, mut adopted) = (cloned.map_or(0, |head| head.end_offset()), Vec::new());
@@ -127,9 +120,7 @@ impl Checkers {
         });
         let end = uploads.contents.objects(start).last().map_or(0, |last| last.span.end_offset);
         let open = log.first_unstable_offset().filter(|first| first.get() < end && !lacks_marker(*first));
-        self.double_faults = double_faults;
         for marker in stored.iter_mut().filter(|batch| adopted.contains(&batch.base_offset)) {
-            self.double_faults.recognize(DoubleFault::AdoptedMarker);
             // Replicas are compared as if they had the uploaded one.
             let uploaded =
                 uploads.contents.objects(start).flat_map(|it| BatchIter::new(&it.batches).flatten());

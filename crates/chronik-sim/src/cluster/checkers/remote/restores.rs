@@ -60,7 +60,7 @@ impl Checkers {
             let contents = self.remote.catalog.read(store, stored_key, head).unwrap_or_default();
             let records: BTreeMap<_, _> = contents.records(start).cloned().collect();
             let mut known = lost.known.remove(&key).unwrap_or_default();
-            known.retain(|offset, _| *offset < head.end_offset() && !lost.has_lost_records(key));
+            known.retain(|offset, _| *offset < head.end_offset() && lost.is_guaranteed(key));
             if topic.name.starts_with('t') {
                 let values =
                     records.iter().filter_map(|(at, it)| Some((*at, Value::decode(it.value.as_ref()?)?)));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use chronik_metadata::MetadataImage;
 
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
-use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
 use crate::cluster::remote::SCHEMAS_TOPIC;
 
@@ -48,8 +47,9 @@ impl Checkers {
         {
             let cloned = self.remote.clone_checkpoint.as_ref().and_then(|(_, it)| it.remote_head(key.into()));
             let contents = image.remote_head(key.into()).map(|head| &head.contents);
+            // The cluster has not written the offsets that a clone has uploaded.
             if cloned.is_some_and(|head| Some(&head.contents) == contents) {
-                return self.double_faults.recognize(DoubleFault::AdoptedMarker);
+                return;
             }
             let name = self.name_of(key);
             let text = format!(

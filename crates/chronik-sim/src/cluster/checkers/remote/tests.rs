@@ -15,9 +15,9 @@ const KEY: PartitionKey = PartitionKey { topic: TopicId(1), partition: 0 };
 fn objects_may_lack_only_a_recovered_gap_in_a_history_that_allows_losses() {
     let is_allowed = |is_lossy, start, end| {
         let mut checkers = Checkers::default();
-        checkers.remote.is_lossy = is_lossy;
+        checkers.declare_losses(is_lossy, false);
         checkers.topic_created("t1", KEY.topic);
-        checkers.records_lost(KEY);
+        checkers.budget_exceeded(KEY);
         checkers.gap_recovered(KEY, Offset(start)..Offset(end));
         checkers.check_contents(
             KEY,
@@ -35,7 +35,7 @@ fn objects_may_lack_only_a_recovered_gap_in_a_history_that_allows_losses() {
 fn retention_counts_new_records_before_a_periodic_check_has_seen_the_adopted_log() {
     let is_allowed = |size_bytes| {
         let mut checkers = Checkers::default();
-        let plan = checkers.remote.plan.insert(RemotePlan::draw(0, &mut quiet(), false));
+        let plan = checkers.remote.plan.insert(RemotePlan::draw(0, &mut quiet(), false, false));
         (plan.retention_ms, plan.retention_bytes) = (None, Some(20_000));
         let contents = Contents::of_spans(&[(0, 134), (134, 229)], size_bytes);
         checkers.remote.uploads.insert(KEY, Uploads { contents, ..Uploads::default() });

@@ -45,7 +45,7 @@ impl Checkers {
             if !self.may_start_at(old, offsets.start)
                 || is_complete
                     && before.is_some_and(|(end, _)| offsets.end < end)
-                    && !self.attribute_to_loss(old)
+                    && self.is_guaranteed(old)
             {
                 self.report(Rule::Undeletes, format!("{old} is undeleted with only the offsets {offsets:?}"));
             }
@@ -56,7 +56,7 @@ impl Checkers {
                     .insert(partition, commit.min(offsets.end)..=commit.clamp(offsets.start, offsets.end));
             }
             let mut known =
-                self.known.get(&old).filter(|_| !self.has_lost_records(old)).cloned().unwrap_or_default();
+                self.known.get(&old).filter(|_| self.is_guaranteed(old)).cloned().unwrap_or_default();
             known.retain(|offset, _| *offset < offsets.end);
             self.known.insert(new, known);
             let mut uploads = Uploads {

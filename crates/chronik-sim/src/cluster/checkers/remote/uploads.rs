@@ -137,7 +137,7 @@ impl Checkers {
                 && next < base
                 && uploads.expired_before < base
                 && !self.may_start_at(key, base)
-                && !self.attribute_to_gap(key, next..base)
+                && !self.is_in_gap(key, next..base)
             {
                 self.report(
                     Rule::Reachable,
@@ -185,7 +185,7 @@ impl Checkers {
             return;
         }
         let has_tombstones = self.names.get(&key.topic).is_some_and(|name| name == KEYS_TOPIC);
-        let Some(known) = self.known.get(&key).filter(|_| !self.has_lost_records(key)) else { return };
+        let Some(known) = self.known.get(&key).filter(|_| self.is_guaranteed(key)) else { return };
         let found: BTreeMap<_, _> =
             records.filter_map(|(offset, it)| Some((it.key.as_deref()?, *offset))).collect();
         let written = known.range(offsets.clone()).map(|(offset, value)| {

@@ -13,7 +13,6 @@ use chronik_types::TopicId;
 
 use self::rows::Source;
 use super::{Checkers, Finding, Rule};
-use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::effects::Incarnation;
 use crate::cluster::remote::contents::Contents;
 use crate::cluster::tables::files::{self, Decoded, Objects, Rows, key_of};
@@ -51,7 +50,7 @@ impl fmt::Display for Version {
 #[derive(Default)]
 pub(in crate::cluster) struct TableHistory {
     pub(in crate::cluster) plan: Option<TablePlan>,
-    /// The tables with [`DoubleFault::DivergedTable`].
+    /// The tables that a clone or a damaged bucket has taken beyond the budget. Only TABLE-6 holds for them.
     diverged: BTreeSet<TopicId>,
     /// The tables whose rebuild was requested.
     pub(in crate::cluster) rebuilt: BTreeSet<TopicId>,
@@ -183,7 +182,6 @@ impl Checkers {
     pub(in crate::cluster) fn table_file_diverged(&mut self, key: &str) {
         if let Some(id) = table_of(key) {
             self.tables.diverged.insert(id);
-            self.double_faults.recognize(DoubleFault::DivergedTable);
         }
     }
 

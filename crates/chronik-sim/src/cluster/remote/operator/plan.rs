@@ -71,13 +71,17 @@ impl Mistake {
         matches!(self, Self::RestoreWithoutUrl | Self::RestoreWithOtherUrl)
     }
 
+    pub(in crate::cluster) fn is_clone(self) -> bool {
+        matches!(self, Self::CurrentClone | Self::OutdatedClone)
+    }
+
     /// Whether it replaces the bucket only for a while.
     pub(super) fn is_mount(self) -> bool {
         matches!(self, Self::Unmounted | Self::OlderCopyMounted)
     }
 
     /// Whether it concerns the settings of one node.
-    pub(super) fn is_of_one_node(self) -> bool {
+    pub(in crate::cluster) fn is_of_one_node(self) -> bool {
         self.is_in_restore() || matches!(self, Self::NoUrl | Self::OtherUrl | Self::OtherBucket)
     }
 }
@@ -109,6 +113,9 @@ impl OperatorPlan {
         let (has_schemas, restores_to_time) =
             (choose(options.schemas, 55) && may_add_topics && plan.registry.is_none(), choose(false, 40));
         let mistake = match Mistake::ALL[rng.index(Mistake::ALL.len())] {
+            _ if options.within_budget && !options.mistakes => {
+                [Mistake::NoUrl, Mistake::OtherUrl, Mistake::OtherBucket][rng.index(3)]
+            }
             // A page needs hundreds of uploads.
             Mistake::LostPage if plan.is_compacted || !may_add_topics || rng.chance(40) => {
                 Mistake::LostManifest

@@ -7,7 +7,6 @@ use chronik_remote::hold::Hold;
 use super::Mistake;
 use super::mistakes::Stage;
 use crate::cluster::checkers::Rule;
-use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
 use crate::cluster::planted_bugs::PlantedBug;
 use crate::cluster::world::World;
@@ -78,9 +77,6 @@ impl World {
                 Mistake::Unmounted | Mistake::OlderCopyMounted | Mistake::RolledBack,
                 Hold::Doubt(Doubt::Outdated),
             ) => lacks_noted,
-            (Mistake::LostCheckpoint, Hold::Doubt(Doubt::Outdated)) => {
-                lacks_noted && self.bucket.had_unreadable_manifest
-            }
             _ => false,
         })
     }
@@ -94,9 +90,6 @@ impl World {
         }
         if let Some(hold) = self.run_while(HOLD_MS, Self::any_hold) {
             if self.needs_reclaim(mistake) && self.bug != Some(PlantedBug::IgnoreReclaims) {
-                if mistake == Mistake::LostCheckpoint {
-                    self.checkers.double_faults.recognize(DoubleFault::UnreadableManifest);
-                }
                 self.reclaim();
             }
             return Err(hold);
@@ -109,10 +102,8 @@ impl World {
         let mut outcome = self.any_hold().map_or(Ok(()), Err);
         for loss in self.checkers.losses(&self.nodes) {
             let is_reported = loss.is_reported && self.bug != Some(PlantedBug::HideLosses);
-            let is_unprovable = !loss.is_irreparable && loss.has_only_objects_with_gaps && is_reported;
-            if is_unprovable {
-                self.checkers.double_faults.recognize(DoubleFault::UnrepairedManifest);
-            }
+            // Nothing shows that such objects are complete, so the leader may report a loss.
+            let is_unprovable = loss.has_only_objects_with_gaps && is_reported;
             let state = match (loss.is_irreparable || is_unprovable, is_reported) {
                 (false, _) => "not repaired from the log",
                 (true, false) => "not reported",

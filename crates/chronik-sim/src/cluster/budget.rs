@@ -1,0 +1,318 @@
+//! The fault budget: fewer than `min.insync.replicas` replicas of a partition have lost data at a time (ADR 76).
+//!
+//! Every fault that can lose data asks [`World::admits`] first, and runs in [`World::damage`]. A replica then counts as
+//! damaged until its files have its records again, whatever the ISR says. A plan that goes further declares an
+//! [`Excess`].
+
+use std::fmt;
+use std::ops::AddAssign;
+use std::sync::Arc;
+
+use chronik_broker::Clock as _;
+use chronik_disk::Disk as _;
+use chronik_log::Log;
+use chronik_metadata::MetadataLog as _;
+use chronik_types::{LogIndex, Offset, PartitionIndex};
+
+use super::checkers::{PartitionKey, stored};
+use super::corruption::FlippedBit;
+use super::effects::position;
+use super::node::Node;
+use super::plan::Plan;
+use super::remote::Mistake;
+use super::world::World;
+
+/// A way in which a plan exceeds the budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Excess {
+    /// Any number of machines lose power, and the clients' topics are not flushed.
+    PowerLosses,
+    UncleanElections,
+    Restore,
+    Clone,
+    DamagedBucket,
+    LinkFailover,
+}
+
+impl Excess {
+    const ALL: [Self; 6] = [
+        Self::PowerLosses,
+        Self::UncleanElections,
+        Self::Restore,
+        Self::Clone,
+        Self::DamagedBucket,
+        Self::LinkFailover,
+    ];
+
+    fn is_in(self, plan: &Plan) -> bool {
+        let mistake = plan.remote.as_ref().and_then(|it| it.operator.mistake);
+        match self {
+            Self::PowerLosses => plan.is_lossy(),
+            Self::UncleanElections => plan.has_unclean_elections(),
+            Self::Restore => plan.remote.as_ref().is_some_and(|it| it.disaster.is_some()),
+            Self::Clone => mistake.is_some_and(Mistake::is_clone),
+            Self::DamagedBucket => mistake.is_some_and(|it| !it.is_clone() && !it.is_of_one_node()),
+            Self::LinkFailover => plan.registry.is_some_and(|it| it.failover_after_ms.is_some()),
+        }
+    }
+}
+
+/// The number of histories inside and beyond the budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BudgetCounts {
+    /// Those that stay inside.
+    pub inside: u64,
+    /// Those among them in which a replica has lost synced data.
+    pub damaged: u64,
+    /// Those that declare an excess.
+    pub beyond: u64,
+    excesses: [u64; Excess::ALL.len()],
+}
+
+impl BudgetCounts {
+    /// The counts of a history that has not begun.
+    pub(super) fn of(plan: &Plan) -> Self {
+        let excesses = Excess::ALL.map(|it| u64::from(it.is_in(plan)));
+        let beyond = u64::from(excesses.contains(&1));
+        Self { inside: 1 - beyond, damaged: 0, beyond, excesses }
+    }
+}
+
+impl AddAssign for BudgetCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.inside += other.inside;
+        self.damaged += other.damaged;
+        self.beyond += other.beyond;
+        for (count, more) in self.excesses.iter_mut().zip(other.excesses) {
+            *count += more;
+        }
+    }
+}
+
+impl fmt::Display for BudgetCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { inside, damaged, beyond, excesses } = *self;
+        let percent = |count: u64, total: u64| count * 100 / total.max(1);
+        let each = Excess::ALL.map(|it| format!("{it:?} {}", excesses[it as usize])).join(", ");
+        write!(
+            f,
+            "{inside} seeds inside ({} %), of which {damaged} damage a replica ({} %); {beyond} beyond ({each})",
+            percent(inside, inside + beyond),
+            percent(damaged, inside)
+        )
+    }
+}
+
+/// What a fault can destroy on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The data that is not synced.
+    Unsynced,
+    /// The files of one replica.
+    Replica(PartitionKey),
+    /// Any file, including the metadata log.
+    Node,
+}
+
+/// A loss that a node has not recovered from.
+#[derive(Clone, Debug)]
+pub(super) struct Damage {
+    scope: Scope,
+    /// The replica. If it is `None`, all count, because the node has not restarted and got its metadata back yet.
+    replica: Option<PartitionKey>,
+    /// The process that was running or had run last.
+    incarnation: u64,
+    /// The metadata that the cluster had applied.
+    applied_index: LogIndex,
+    /// The end of the leader's log when it was first seen afterwards.
+    leader_end: Option<Offset>,
+    /// A bit that no checksum covers.
+    pub(super) flipped: Option<FlippedBit>,
+}
+
+impl Node {
+    /// Whether its replica of a partition, if it has one, may lack data that it had.
+    pub(super) fn is_damaged(&self, key: PartitionKey) -> bool {
+        self.damages.iter().any(|it| it.replica.is_none_or(|other| other == key))
+    }
+
+    /// Whether its metadata log may lack data that it had.
+    pub(super) fn has_damaged_metadata(&self) -> bool {
+        self.damages.iter().any(|it| it.scope == Scope::Node && it.replica.is_none())
+    }
+
+    /// Its log of a partition, if it is running and has one.
+    pub(super) fn log(&self, key: PartitionKey) -> Option<Arc<Log>> {
+        let is_wanted = |log: &Arc<Log>| PartitionKey::of(log) == key;
+        self.process.as_ref()?.logs.logs().into_iter().find(is_wanted)
+    }
+}
+
+impl World {
+    /// Whether this node may lose such data now.
+    pub(super) fn admits(&mut self, node: usize, scope: Scope) -> bool {
+        if self.admits_power_losses() && scope == Scope::Unsynced {
+            return true;
+        }
+        let others = || self.nodes.iter().filter(|other| position(other.id) != node);
+        let fits = |key| others().filter(|it| it.is_damaged(key)).count() + 1 < self.min_insync(key);
+        match scope {
+            Scope::Replica(key) => fits(key),
+            Scope::Node if others().any(Node::has_damaged_metadata) => false,
+            Scope::Node | Scope::Unsynced => {
+                self.checkers.partition_states().all(|(key, _)| fits(key))
+                    && others().filter(|it| it.damages.iter().any(|it| it.replica.is_none())).count() + 1
+                        < self.plan.lowest_min_insync()
+            }
+        }
+    }
+
+    /// Whether any number of nodes may lose unsynced data now. That needs `flush.messages=1`, and exceeds the budget of
+    /// the topics that override it.
+    pub(super) fn admits_power_losses(&mut self) -> bool {
+        self.follow_repairs();
+        self.plan.is_flushed && self.nodes.iter().flat_map(|it| &it.damages).all(|it| it.scope == Scope::Unsynced)
+    }
+
+    fn min_insync(&self, key: PartitionKey) -> usize {
+        let replica_count = self.checkers.partition_state(key).map_or(0, |state| state.replicas.len());
+        self.plan.lowest_min_insync().min(replica_count)
+    }
+
+    /// Runs a fault that destroys data on a node, and tells the checkers about the budgets that it exceeds.
+    pub(super) fn damage<T>(&mut self, node: usize, scope: Scope, fault: impl FnOnce(&mut Self) -> T) -> T {
+        let applied = self.nodes.iter().flat_map(|it| &it.process).map(|it| it.handle.image().applied_index());
+        let damage = Damage {
+            scope,
+            replica: if let Scope::Replica(key) = scope { Some(key) } else { None },
+            incarnation: self.nodes[node].incarnation_count,
+            applied_index: applied.max().unwrap_or_default(),
+            leader_end: None,
+            flipped: None,
+        };
+        self.nodes[node].damages.push(damage);
+        if scope != Scope::Unsynced {
+            self.counts.budget.damaged = self.counts.budget.inside;
+        }
+        let id = self.nodes[node].id;
+        let states = self.checkers.partition_states().filter(|(key, state)| {
+            let damaged = state.replicas.iter().filter(|it| self.nodes[position(**it)].is_damaged(*key));
+            state.replicas.contains(&id) && self.min_insync(*key) <= damaged.count()
+        });
+        for key in states.map(|(key, _)| key).collect::<Vec<_>>() {
+            self.checkers.budget_exceeded(key);
+        }
+        let without_member = self.checkers.partition_states().filter(|(key, state)| {
+            let mut damages = state.replicas.iter().flat_map(|it| &self.nodes[position(*it)].damages);
+            damages.any(|it| it.scope != Scope::Unsynced && it.replica.is_none_or(|other| other == *key))
+                && state.isr.iter().chain(&*state.elr).all(|it| !self.nodes[position(*it)].damages.is_empty())
+        });
+        self.missing.offline.extend(without_member.map(|(key, _)| key));
+        let before = self.checkers.stored_records(&self.nodes);
+        let result = fault(self);
+        self.checkers.records_destroyed(before, &self.nodes);
+        result
+    }
+
+    /// Removes the replicas that have their records again from the damaged ones. Called at each periodic check.
+    pub(super) fn follow_repairs(&mut self) {
+        for node in 0..self.nodes.len() {
+            let mut left = Vec::new();
+            for damage in std::mem::take(&mut self.nodes[node].damages) {
+                let own = &self.nodes[node];
+                if damage.replica.is_some() || !has_restarted(own, &damage) {
+                    left.push(damage);
+                } else {
+                    let keys = self.checkers.partition_states().map(|(key, _)| key);
+                    left.extend(keys.map(|key| Damage { replica: Some(key), ..damage.clone() }));
+                }
+            }
+            left.retain_mut(|damage| {
+                let (own, Some(key)) = (&self.nodes[node], damage.replica) else { return true };
+                damage.leader_end = damage.leader_end.or(self.leader_offsets(key).map(|(_, end)| end));
+                self.find_missing(own, damage).is_some()
+                    || damage.flipped.as_ref().is_some_and(|bit| bit.is_on(&own.disk))
+            });
+            self.nodes[node].damages = left;
+        }
+    }
+
+    /// The high watermark and the log end offset of a partition's leader, if it is serving.
+    fn leader_offsets(&self, key: PartitionKey) -> Option<(Offset, Offset)> {
+        let state = self.checkers.partition_state(key)?;
+        let leader = &self.nodes[position(state.leader?)];
+        let image = leader.serving()?.handle.image();
+        let own = image.topic_by_id(key.topic)?.partition(PartitionIndex(key.partition))?;
+        let offsets = leader.log(key).map(|log| (log.high_watermark(), log.log_end_offset()));
+        (own.leader_epoch == state.leader_epoch).then(|| offsets.unwrap_or((Offset::ZERO, Offset::ZERO)))
+    }
+
+    /// Describes what the files of a damaged replica still lack.
+    fn find_missing(&self, node: &Node, damage: &Damage) -> Option<String> {
+        let key = damage.replica?;
+        self.checkers.partition_state(key).filter(|state| state.replicas.contains(&node.id))?;
+        let Some((committed, end)) = self.leader_offsets(key).filter(|_| node.serving().is_some()) else {
+            return Some("it or its leader is not serving".to_owned());
+        };
+        // The leader may still count records that the replica had fetched, but that were not committed yet.
+        let needed = committed.max(end.min(damage.leader_end.unwrap_or(end)));
+        let Some(log) = node.log(key) else { return (Offset::ZERO < needed).then(|| "it has no log".to_owned()) };
+        let exists = |base: Offset| node.disk.exists(&log.path().join(format!("{:020}.log", base.get())));
+        let segments = log.segments_from(node.clock.now(), log.log_start_offset());
+        if log.log_end_offset() < needed || log.hole().is_some() || log.check_usable().is_err() {
+            Some(format!("it ends at {} of {needed}, with the hole {:?}", log.log_end_offset(), log.hole()))
+        } else if Offset::ZERO < needed && segments.iter().any(|it| !exists(it.base_offset).unwrap_or(false)) {
+            Some("a segment is missing".to_owned())
+        } else {
+            stored(&node.disk, &log, self.plan.is_compacted || !self.checkers.is_guaranteed(key)).err()
+        }
+    }
+
+    /// Describes a replica that has lost synced data, and has not got it back.
+    pub(super) fn not_repaired(&self) -> Option<String> {
+        self.nodes.iter().find_map(|node| {
+            node.damages.iter().filter(|it| it.scope != Scope::Unsynced).find_map(|damage| {
+                let (key, text) = damage.replica.zip(self.find_missing(node, damage))?;
+                Some(format!("node {} has not repaired its disk: {key}: {text}", node.id))
+            })
+        })
+    }
+}
+
+/// Whether the damage of a whole node can have no further effect, and its metadata log has caught up.
+fn has_restarted(node: &Node, damage: &Damage) -> bool {
+    node.serving().is_some_and(|process| {
+        damage.incarnation < process.incarnation.number
+            && damage.applied_index <= process.handle.image().applied_index()
+            && !node.sync_failed
+            && node.outage.is_none()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Options;
+
+    fn counts_of(options: &Options) -> BudgetCounts {
+        let mut counts = BudgetCounts::default();
+        for seed in 0..2_000 {
+            let (plan, _) = Plan::of_seed(seed, options.clone());
+            let own = BudgetCounts::of(&plan);
+            counts += BudgetCounts { damaged: own.inside * u64::from(plan.deletes_files), ..own };
+        }
+        counts
+    }
+
+    #[test]
+    fn most_mixed_seeds_stay_inside_and_most_of_those_damage_files() {
+        let counts = counts_of(&Options { mixed: true, ..Options::default() });
+        assert!(counts.beyond < counts.inside && counts.inside < 2 * counts.damaged, "{counts}");
+        assert!(!counts.excesses.contains(&0), "{counts}");
+    }
+
+    #[test]
+    fn option_keeps_all_seeds_inside() {
+        assert_eq!(counts_of(&Options { mixed: true, within_budget: true, ..Options::default() }).beyond, 0);
+    }
+}
