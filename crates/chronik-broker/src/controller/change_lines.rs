@@ -536,6 +536,7 @@ mod tests {
             is_recovering: false,
             recovery_count: 0,
             recovery_epoch: None,
+            elected_logs: Arc::default(),
             rebooted: Arc::default(),
             reports: Arc::default(),
             last_in_sync: None,

@@ -78,7 +78,7 @@ pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateI
 pub use producer_ids::AllocateProducerIds;
 pub use quota::{QuotaEntityMessage, QuotaMap, QuotaNameMessage, SetClientQuota};
 pub use reassignment::{Reassignment, SetReplicas};
-pub use recovery::{KeepSyncedReplicas, LogGap, LogReport, RECOVERY_FORMAT, ReportLog};
+pub use recovery::{ElectedLog, KeepSyncedReplicas, LogGap, LogReport, RECOVERY_FORMAT, ReportLog};
 pub use remote::{NoteCheckpoint, REMOTE_FORMAT, RemoteState, SetRemoteLocation, SetRemoteState};
 pub use remote_flush::{NoteFlush, ReportFlush};
 pub use remote_head::{

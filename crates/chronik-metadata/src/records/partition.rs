@@ -21,7 +21,10 @@ use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionI
 use prost::Message;
 
 use super::reassignment::REPLICA_COUNT_FORMAT;
-use super::{LogReport, PartitionKey, RECOVERY_FORMAT, Reassignment, Record, SCHEMA_REGISTRY_FORMAT, split};
+use super::{
+    ElectedLog, GUARANTEE_FORMAT, LogReport, PartitionKey, RECOVERY_FORMAT, Reassignment, Record,
+    SCHEMA_REGISTRY_FORMAT, split,
+};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::snapshot::{SnapshotError, inconsistent};
@@ -103,6 +106,7 @@ impl Record for AssignPartition {
             is_recovering: false,
             recovery_count: 0,
             recovery_epoch: None,
+            elected_logs: Arc::default(),
             reports: Arc::default(),
             rebooted: Arc::default(),
             last_in_sync: None,
@@ -493,6 +497,7 @@ impl Draft<'_> {
     ) -> Result<CommandOutput, CommandError> {
         let counts_recoveries = SCHEMA_REGISTRY_FORMAT <= self.base.format_version();
         let has_recovery_epochs = RECOVERY_FORMAT <= self.base.format_version();
+        let has_elected_logs = GUARANTEE_FORMAT <= self.base.format_version();
         let topic = self.topic_mut(topic_id)?;
         let name = Arc::clone(&topic.name);
         let slot = usize::try_from(index.get()).ok().and_then(|place| topic.partitions.get_mut(place));
@@ -506,7 +511,8 @@ impl Draft<'_> {
             return Err(CommandError::StalePartitionEpoch { topic, partition: index, proposed, current });
         }
         let partition = Arc::make_mut(slot);
-        let (was_recovering, leader_epoch) = (partition.is_recovering, partition.leader_epoch);
+        let (was_recovering, leader, leader_epoch) =
+            (partition.is_recovering, partition.leader, partition.leader_epoch);
         if change(&name, partition)? {
             if counts_recoveries && partition.is_recovering && !was_recovering {
                 partition.recovery_count = partition.recovery_count.wrapping_add(1);
@@ -514,6 +520,9 @@ impl Draft<'_> {
             if partition.leader_epoch != leader_epoch {
                 if has_recovery_epochs && partition.may_leader_lack_records() {
                     partition.recovery_epoch = Some(partition.leader_epoch);
+                }
+                if has_elected_logs && partition.leader != leader {
+                    partition.record_elected_log();
                 }
                 partition.reports = Arc::default();
             }
@@ -622,6 +631,9 @@ pub struct PartitionImage {
     /// The leader epoch of the last recovery's election, from [`RECOVERY_FORMAT`] on. Records of earlier epochs may
     /// have been committed even if the leader lacks them.
     pub recovery_epoch: Option<LeaderEpoch>,
+    /// The logs of the latest leaders that were elected although they may have lost records, oldest first. From
+    /// [`GUARANTEE_FORMAT`] on.
+    pub elected_logs: Arc<[ElectedLog]>,
     /// What the replicas have reported about their logs since the partition lost its leader.
     pub reports: Arc<[LogReport]>,
     /// The members of the ISR and the ELR that have kept their place after an unclean exit, until they lead or rejoin the
@@ -724,6 +736,8 @@ pub(super) struct PartitionMessage {
     reports: Vec<LogReport>,
     #[prost(int32, repeated, tag = "17")]
     rebooted: Vec<i32>,
+    #[prost(message, repeated, tag = "18")]
+    elected_logs: Vec<ElectedLog>,
 }
 
 impl PartitionImage {
@@ -737,6 +751,7 @@ impl PartitionImage {
             is_recovering: self.is_recovering,
             recovery_count: self.recovery_count,
             recovery_epoch: self.recovery_epoch.map(LeaderEpoch::get),
+            elected_logs: self.elected_logs.to_vec(),
             reports: self.reports.to_vec(),
             rebooted: numbers(&self.rebooted),
             last_in_sync: self.last_in_sync.map(BrokerEpoch::get),
@@ -771,6 +786,11 @@ impl PartitionImage {
             is_recovering: message.is_recovering,
             recovery_count: message.recovery_count,
             recovery_epoch: message.recovery_epoch.map(LeaderEpoch),
+            elected_logs: if message.elected_logs.is_empty() {
+                Arc::default()
+            } else {
+                message.elected_logs.as_slice().into()
+            },
             reports: if message.reports.is_empty() {
                 Arc::default()
             } else {

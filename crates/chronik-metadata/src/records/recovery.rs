@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, TopicId};
+use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, TopicId};
 use prost::Message;
 
 use super::{EpochStart, PartitionImage, PartitionKey, PartitionMessage, Record, TopicIdMessage};
@@ -14,6 +14,9 @@ use crate::error::CommandError;
 
 /// The format in which elections compare logs, and replicas set records aside.
 pub const RECOVERY_FORMAT: u32 = 14;
+
+/// The most elected logs that a partition keeps.
+const ELECTED_LOGS_MAX: usize = 4;
 
 /// Offsets that a log lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -64,6 +67,29 @@ impl LogReport {
         let is_expired = 0 < self.end_offset && self.gaps.is_empty();
         let last = self.last_offset().or(is_expired.then_some(self.end_offset));
         (last.and_then(|last| self.epoch_at(last)), self.end_offset)
+    }
+}
+
+/// The log with which a recovering or distrusted replica became the leader (ADR 95).
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ElectedLog {
+    #[prost(int32, tag = "1")]
+    leader_epoch: i32,
+    /// Empty if the replica had not reported.
+    #[prost(message, required, tag = "2")]
+    report: LogReport,
+}
+
+impl ElectedLog {
+    /// Whether the log lacked a record. `None` if it had deleted or evicted that offset, or has not reported its epoch.
+    fn lacks(&self, epoch: LeaderEpoch, offset: i64) -> Option<bool> {
+        let LogReport { start_offset, end_offset, gaps, .. } = &self.report;
+        if *end_offset <= offset
+            || gaps.iter().any(|gap| (gap.start_offset..gap.end_offset).contains(&offset))
+        {
+            return Some(true);
+        }
+        self.report.epoch_at(offset).filter(|_| *start_offset <= offset).map(|own| own != epoch.get())
     }
 }
 
@@ -155,6 +181,36 @@ impl PartitionImage {
             let compared = reports.filter(|report| Some(report.rank()) <= own);
             self.is_recovering || self.rebooted.contains(&leader) && compared.count() < 2
         })
+    }
+
+    /// Keeps the report of a leader that was just elected, unless it is trusted to have all committed records.
+    pub(super) fn record_elected_log(&mut self) {
+        let Some(leader) = self.leader.filter(|it| self.is_recovering || self.rebooted.contains(it)) else {
+            return;
+        };
+        let report = self.report_of(leader).cloned().unwrap_or_default();
+        // An earlier log matters only for the offsets that this one does not describe.
+        let earlier = self.elected_logs.iter().filter(|it| it.report.start_offset < report.start_offset);
+        let mut logs: Vec<_> = earlier.cloned().collect();
+        logs.drain(..logs.len().saturating_sub(ELECTED_LOGS_MAX - 1));
+        logs.push(ElectedLog { leader_epoch: self.leader_epoch.get(), report });
+        self.elected_logs = logs.into();
+    }
+
+    /// The last leader epoch whose leader was not trusted to have all committed records.
+    pub fn untrusted_epoch(&self) -> Option<LeaderEpoch> {
+        self.elected_logs.last().map(|it| LeaderEpoch(it.leader_epoch)).max(self.recovery_epoch)
+    }
+
+    /// Whether such a leader may have lacked a record of `epoch` when it was elected. Elections up to the leader epoch
+    /// `matched_in` do not count.
+    pub fn may_have_lost(&self, epoch: LeaderEpoch, offset: Offset, matched_in: LeaderEpoch) -> bool {
+        let since = epoch.max(matched_in);
+        if self.elected_logs.is_empty() {
+            return Some(since) < self.recovery_epoch;
+        }
+        let mut later = self.elected_logs.iter().rev().take_while(|it| since.get() < it.leader_epoch);
+        later.find_map(|it| it.lacks(epoch, offset.get())).unwrap_or(false)
     }
 
     pub(super) fn retain_rebooted(&mut self, stays: impl Fn(&Self, &NodeId) -> bool) {
