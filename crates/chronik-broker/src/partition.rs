@@ -102,7 +102,7 @@ pub(crate) struct PartitionServices {
 /// | `is_in_sync` | a role change | on a follower, excludes `may_truncate` after a completed role change |
 /// | `may_truncate` | a change to follower | read by followers only; a leader may keep a stale value |
 /// | `fetches_from_hole` | a change to follower, the end of a hole | read by followers only |
-/// | `has_uncommitted_gap` | a leader with a gap, the end of a hole | any |
+/// | `had_leader_gaps` | fetch responses, a truncation | any |
 /// | `role_change_failed` | a role change that ran | any; the role may differ from the image |
 /// | `is_role_change_postponed` | every attempted role change | any; the role may differ from the image |
 /// | `is_identifying`, `is_offloaded` | the append path | any; another thread drains the queue after clearing it |
@@ -134,8 +134,8 @@ pub(crate) struct Partition {
     /// Whether the log had its hole when the leader epoch began. Otherwise an earlier fetch may still acknowledge records
     /// beyond the hole, and admit this replica to the ISR after it has truncated them.
     fetches_from_hole: AtomicBool,
-    /// Whether this replica has lost uncommitted records as leader. It then sets aside all records that it truncates.
-    has_uncommitted_gap: AtomicBool,
+    /// Whether a leader has reported gaps since this replica set its pending records aside.
+    had_leader_gaps: AtomicBool,
     passed_holes: Mutex<Option<holes::PassedHoles>>,
     /// The last leader epoch in which a leader has confirmed that this follower's log does not diverge.
     matched_in: AtomicI32,
@@ -232,7 +232,7 @@ impl Partition {
             changing_role: Mutex::new(()),
             may_truncate: AtomicBool::new(false),
             fetches_from_hole: AtomicBool::new(false),
-            has_uncommitted_gap: AtomicBool::new(false),
+            had_leader_gaps: AtomicBool::new(false),
             passed_holes: Mutex::default(),
             matched_in: AtomicI32::new(LeaderEpoch::NONE.get()),
             holds_appends: AtomicUsize::new(0),

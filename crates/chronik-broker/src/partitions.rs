@@ -33,7 +33,7 @@ use crate::partition::{
 };
 
 pub use metadata_queue::MetadataQueue;
-pub(crate) use set_aside::set_aside_topic;
+pub(crate) use set_aside::{BucketCheck, set_aside_topic};
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
@@ -362,10 +362,10 @@ impl Partitions {
     ///
     /// | the log belongs to | action |
     /// |---|---|
-    /// | a topic whose deletion preceded the broker's start; an operator may have put it back (MOVE-5) | set aside |
-    /// | a partition that was reassigned away while this broker caught up with the metadata | deleted |
-    /// | any other partition of other nodes, as in or after a forced recovery, whose metadata may be wrong | set aside |
-    /// | an earlier topic with an existing name, or a partition that its topic does not have | set aside |
+    /// | a topic whose deletion preceded the broker's start; an operator may have put it back (MOVE-5) | renamed as stray |
+    /// | a partition that was reassigned away while this broker caught up with the metadata | set aside, and deleted |
+    /// | any other partition of other nodes, as in or after a forced recovery, whose metadata may be wrong | renamed as stray |
+    /// | an earlier topic with an existing name, or a partition that its topic does not have | renamed as stray |
     /// | no known topic: this node may have lost its metadata, or an operator copied it there | left unchanged |
     pub fn clean_up_stray_logs(&self) {
         let (reassigned, deleted) = {
@@ -398,7 +398,7 @@ impl Partitions {
             if let Some((topic, state)) = owner.zip(state)
                 && reassigned.contains(&(topic.id, name.partition))
             {
-                self.delete_unless_needed(now, (topic.id, name), state, None);
+                self.remove_log(now, (topic.id, name), state, None);
                 continue;
             }
             if image.topic(&name.topic).is_none() && !deleted.contains(&log.topic_id()) {
@@ -410,7 +410,7 @@ impl Partitions {
                 }
                 continue;
             }
-            if self.set_aside(now, name) {
+            if self.retire_stray(now, name) {
                 tracing::warn!(
                     topic = &*name.topic,
                     partition = name.partition.get(),
@@ -421,15 +421,15 @@ impl Partitions {
         }
     }
 
-    /// Sets a log aside, and returns whether that succeeded.
-    fn set_aside(&self, now: Now, name: &TopicPartition) -> bool {
+    /// Renames a log's directory to `…-stray`, and returns whether that succeeded.
+    fn retire_stray(&self, now: Now, name: &TopicPartition) -> bool {
         let Err(error) = self.logs.retire_stray(now, name) else { return true };
         let (topic, partition) = (&*name.topic, name.partition.get());
         tracing::error!(topic, partition, "cannot set aside a log: {error}");
         false
     }
 
-    /// Deletes or sets aside the unrecovered logs of other nodes' partitions. Only a broker with several directories
+    /// Removes or renames the unrecovered logs of other nodes' partitions. Only a broker with several directories
     /// knows their topic ids.
     fn clean_up_unrecovered_logs(&self, now: Now, reassigned: &BTreeSet<(TopicId, PartitionIndex)>) {
         let failed: BTreeSet<TopicPartition> = self.logs.failed().into_iter().map(|(name, _)| name).collect();
@@ -438,15 +438,15 @@ impl Partitions {
         {
             let _changing = self.lock_changing();
             let image = self.cluster.metadata.image();
-            // A log whose topic id is unknown is at most set aside.
+            // A log whose topic id is unknown is at most renamed.
             let state = topic_of_log(&image, &name, topic_id).and_then(|it| it.partition(name.partition));
             let Some(state) = state.filter(|state| !state.replicas.contains(&self.cluster.node_id())) else {
                 continue;
             };
             if reassigned.contains(&(topic_id, name.partition)) {
-                self.delete_unless_needed(now, (topic_id, &name), state, None);
+                self.remove_log(now, (topic_id, &name), state, None);
             } else {
-                self.set_aside(now, &name);
+                self.retire_stray(now, &name);
             }
         }
     }

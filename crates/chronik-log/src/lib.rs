@@ -103,7 +103,9 @@ pub use reader::{FETCH_READ_AHEAD_BYTES_MAX, FileRegion, ReadData, ReadRequest, 
 pub use remote::{CleaningPause, RemoteBounds, SegmentSummary};
 pub use repair::Repair;
 pub use scrub::{Corruption, ScrubStep, Scrubber, ScrubberOptions};
-pub use set_aside::{SetAsideChunk, SetAsideFile, read_set_aside_batches};
+pub use set_aside::{
+    Absence, Dropped, Evidence, SetAsideChunk, SetAsideFile, StrayDir, read_set_aside_batches,
+};
 pub use startup::StartingLogManager;
 pub use stats::{LogCounters, LogStats};
 pub use tail_ring::MemoryBudget;

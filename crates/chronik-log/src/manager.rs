@@ -227,6 +227,8 @@ impl LogManager {
         }
         let Some((_, path)) = self.rename_dir(now, partition, names::STRAY_DIR)? else { return Ok(false) };
         tracing::warn!(%partition, path = %path.display(), "no topic owns this partition; renamed its directory as stray and kept the data");
+        self.shared.set_aside.add_stray(path);
+        self.shared.wake_dir_listener();
         Ok(true)
     }
 
@@ -296,7 +298,7 @@ impl LogManager {
     }
 
     /// The log directory that holds a partition which could not be recovered, if there is one.
-    fn dir_of_failed(&self, partition: &TopicPartition) -> Option<Arc<LogDir>> {
+    pub(crate) fn dir_of_failed(&self, partition: &TopicPartition) -> Option<Arc<LogDir>> {
         let dir = Arc::clone(self.failed.read().get(partition)?.dir());
         dir.disk.exists(&dir.partition_path(partition)).unwrap_or(false).then_some(dir)
     }

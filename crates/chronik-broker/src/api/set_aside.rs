@@ -22,6 +22,8 @@ use crate::partitions::set_aside_topic;
 
 /// The most files in one response.
 const FILES_MAX: usize = 10_000;
+/// The offsets of a stray directory.
+const NO_OFFSET: i64 = -1;
 
 /// The handler of `ListSetAside`.
 pub(super) struct ListSetAside;
@@ -42,17 +44,17 @@ impl Api for ListSetAside {
             let error_code = ErrorCode::TopicAuthorizationFailed.code();
             return context.reply(&Self::Response { error_code, ..Default::default() });
         }
-        let mut files = broker.partitions.set_aside_files();
-        files.retain(|(topic, _)| {
+        let (image, mut files) = (broker.cluster.metadata.image(), broker.partitions.set_aside_files());
+        files.retain(|(topic, file)| {
             (request.topic.is_empty() || request.topic == *topic)
+                && !broker.partitions.is_in_grace_period(&image, file)
                 && permissions.is_visible(Operation::Describe, Resource::topic(topic))
         });
-        let incomplete_reason = if FILES_MAX < files.len() {
-            Some(format!("it has more than {FILES_MAX} files"))
-        } else {
-            broker.partitions.logs.dirs().offline().first().map(|_| "a log directory is offline".to_owned())
-        };
-        let files = files.into_iter().take(FILES_MAX).map(|(topic, file)| ListedFile {
+        // Their topics may no longer exist.
+        let lists_strays =
+            request.topic.is_empty() && permissions.is_visible(Operation::Describe, Resource::CLUSTER);
+        drop(permissions);
+        let files = files.into_iter().map(|(topic, file)| ListedFile {
             topic,
             partition_index: file.partition.get(),
             path: file.path().display().to_string(),
@@ -61,8 +63,38 @@ impl Api for ListSetAside {
             size_bytes: long(file.size_bytes),
             is_pending: file.is_pending,
         });
-        context.reply(&Self::Response { incomplete_reason, files: files.collect(), ..Default::default() });
+        let (mut files, logs) = (files.collect::<Vec<_>>(), Arc::clone(&broker.partitions.logs));
+        let offline = logs.dirs().offline().first().map(|_| "a log directory is offline");
+        if !lists_strays || !logs.may_have_stray_dirs() {
+            return respond(context, files, offline);
+        }
+        let Some(guard) = broker.partitions.admit_set_aside_request() else {
+            return respond(context, files, Some("too many requests wait for the disk"));
+        };
+        broker.partitions.logs.offload(move || {
+            files.extend(logs.stray_dirs().into_iter().map(|dir| ListedFile {
+                topic: dir.partition.topic.to_string(),
+                partition_index: dir.partition.partition.get(),
+                path: dir.path.display().to_string(),
+                start_offset: NO_OFFSET,
+                end_offset: NO_OFFSET,
+                size_bytes: long(dir.size_bytes),
+                // Release 0.6.0 would otherwise report a loss.
+                is_pending: true,
+            }));
+            respond(context, files, offline);
+            drop(guard);
+        });
     }
+}
+
+fn respond(context: RequestContext, mut files: Vec<ListedFile>, incomplete_reason: Option<&str>) {
+    let too_many = (FILES_MAX < files.len()).then(|| format!("it has more than {FILES_MAX} files"));
+    // Lost records take precedence.
+    files.sort_by_key(|file| file.is_pending);
+    files.truncate(FILES_MAX);
+    let incomplete_reason = too_many.or(incomplete_reason.map(str::to_owned));
+    context.reply(&ListSetAsideResponse { incomplete_reason, files, ..Default::default() });
 }
 
 /// The handler of `ReadSetAside`.

@@ -1,6 +1,6 @@
 //! Replication of one partition as follower: applies the leader's fetch responses.
 //!
-//! `holes` handles a log that is missing records, and `set_aside` selects the records that a truncation must keep.
+//! `holes` handles a log that is missing records, and `set_aside` keeps the records that a log drops.
 //!
 //! A partition whose log could not be recovered is not fetched, because a fetch would count it as in sync.
 
@@ -17,7 +17,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
 
 use super::Partition;
 use super::replicas::Role;
-use super::set_aside::CommittedRecords;
+use super::set_aside::Replacement;
 
 /// This partition's part of a leader's fetch response.
 #[derive(Clone, Debug)]
@@ -39,6 +39,11 @@ impl LeaderResponse {
     /// Returns whether the leader served the fetch, with neither an error nor a diverging epoch.
     pub(crate) fn is_served(&self) -> bool {
         self.error.is_none() && self.diverging.is_none()
+    }
+
+    /// Describes the leader's log to a follower that drops records.
+    pub(super) fn replacement(&self, diverges: bool) -> Replacement {
+        Replacement { start: self.log_start_offset, diverges, has_gaps: self.has_gaps }
     }
 }
 
@@ -91,10 +96,10 @@ impl Partition {
         &self,
         now: Now,
         offset: Offset,
-        response: &LeaderResponse,
+        replacement: Replacement,
     ) -> Result<(), LogError> {
         let is_compacted = self.log.config().cleanup_policy.compact;
-        let restarts = is_compacted && offset < self.high_watermark() && !response.has_gaps;
+        let restarts = is_compacted && offset < self.high_watermark() && !replacement.has_gaps;
         if restarts {
             tracing::info!(
                 "Replicating {}-{} again from the start, because its log is compacted",
@@ -103,19 +108,8 @@ impl Partition {
             );
         }
         let end = if restarts { Offset::ZERO } else { offset };
-        let is_common = |theirs: EpochEnd| {
-            offset <= theirs.end_offset && self.log.epoch_before(offset) == Some(theirs.leader_epoch)
-        };
-        let agrees_below = response.is_served() || response.diverging.is_some_and(is_common);
-        let from = if agrees_below { offset } else { end };
-        // Records that a leader has compacted away would look lost, so only a divergence counts for such a log.
-        let committed = if is_compacted && response.diverging.is_none() {
-            CommittedRecords::Safe
-        } else {
-            CommittedRecords::AtRisk
-        };
-        let at_risk = self.offsets_at_risk(from, committed, response.log_start_offset);
-        let truncated = self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end));
+        let replacement = Replacement { diverges: replacement.diverges && !restarts, ..replacement };
+        let truncated = self.drop_records(now, end, replacement, || self.log.truncate_to(now, end));
         truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
         self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
@@ -206,6 +200,9 @@ impl Partition {
             log_start_offset: response.log_start_offset,
             diverging: response.diverging,
         };
+        if response.has_gaps {
+            self.had_leader_gaps.store(true, Ordering::Release);
+        }
         if self.next_hole().is_some() {
             return Ok(self.settle_hole(now, &response)?);
         }
@@ -215,7 +212,7 @@ impl Partition {
         }
         match step {
             Step::Wait { delay_ms } => Ok(delay_ms),
-            Step::Append if self.skip_tiered_records(now, response.high_watermark)? => Ok(0),
+            Step::Append if self.skip_tiered_records(now, &response)? => Ok(0),
             Step::Append if self.may_lack_marker(response.log_start_offset, &response.records) => {
                 tracing::info!(
                     "Resetting {}-{} to start at offset {}: the leader's log may lack the marker of an uploaded transaction",
@@ -223,13 +220,13 @@ impl Partition {
                     self.index,
                     response.log_start_offset,
                 );
-                self.restart_at(now, response.log_start_offset)?;
+                self.restart_at(now, response.log_start_offset, &response)?;
                 Ok(0)
             }
             Step::Append => {
+                self.begin_with_batch(now, &response)?;
                 self.matched_in.store(response.leader_epoch.get(), Ordering::Relaxed);
                 if !response.records.is_empty() {
-                    self.begin_with_batch(now, response.log_start_offset, &response.records)?;
                     let len_bytes = response.records.len() as u64;
                     let appended = self.log.append_as_follower(now, response.records, response.leader_epoch);
                     if let Err(AppendError::Log(LogError::DiskFull { .. })) = &appended {
@@ -252,7 +249,7 @@ impl Partition {
                     self.log.log_end_offset(),
                     response.leader_epoch,
                 );
-                self.truncate_to(now, offset, &response)?;
+                self.truncate_to(now, offset, response.replacement(true))?;
                 Ok(0)
             }
             Step::StartAt(offset) => {
@@ -268,17 +265,17 @@ impl Partition {
                     self.topic,
                     self.index,
                 );
-                let at_risk = self.offsets_at_risk(Offset::ZERO, CommittedRecords::AtRisk, leader_start);
-                self.log.set_aside(now, at_risk, || self.restart_at(now, offset))?;
+                self.restart_at(now, offset, &response)?;
                 Ok(0)
             }
         }
     }
 
-    /// Whether this log ends at the leader's start, with records that may never have been committed.
+    /// Whether this log ends at the leader's start, with records that the leader may never have had.
     ///
     /// The leader forgets the epochs of deleted and evicted records, and then reports that they all end at its start. If
-    /// this replica kept such records, it would later acknowledge their retries as duplicates.
+    /// this replica kept such records, it would later acknowledge their retries as duplicates, or take lost records for
+    /// deleted ones.
     fn has_unverified_tail(&self, response: &LeaderResponse) -> bool {
         let end = self.log.log_end_offset();
         let next_epoch = || {
@@ -286,16 +283,34 @@ impl Partition {
                 .map_or(response.leader_epoch, |it| it.partition_leader_epoch)
         };
         end == response.log_start_offset
-            && self.high_watermark() < end
             && self.log.last_record_epoch().is_some_and(|last| last < next_epoch())
+            && (self.high_watermark() < end || self.predates_untrusted_leader())
     }
 
     /// Empties the log, and begins an initial sync at an offset.
-    pub(super) fn restart_at(&self, now: Now, offset: Offset) -> Result<(), LogError> {
-        self.log.truncate_fully_and_start_at(now, offset)?;
+    pub(super) fn restart_at(
+        &self,
+        now: Now,
+        offset: Offset,
+        response: &LeaderResponse,
+    ) -> Result<(), LogError> {
+        self.empty_log(now, offset, response.replacement(false))?;
         self.initial_sync.begin_if(true);
-        self.set_follower_high_watermark(offset);
         self.request_idle_producers();
+        Ok(())
+    }
+
+    /// Drops all records, and starts the log at an offset.
+    pub(super) fn empty_log(
+        &self,
+        now: Now,
+        offset: Offset,
+        replacement: Replacement,
+    ) -> Result<(), LogError> {
+        self.drop_records(now, Offset::ZERO, replacement, || {
+            self.log.truncate_fully_and_start_at(now, offset)
+        })?;
+        self.set_follower_high_watermark(offset);
         Ok(())
     }
 
@@ -317,13 +332,12 @@ impl Partition {
     /// A log that was reset to the leader's log start offset may start inside a batch, because records are deleted
     /// individually but fetched in whole batches (KAFKA-6975). Its start offset advances again after the append. The
     /// same applies to a log that lies entirely below the leader's start, because it may have diverged undetectably.
-    fn begin_with_batch(&self, now: Now, leader_start: Offset, records: &[u8]) -> Result<(), AppendError> {
+    fn begin_with_batch(&self, now: Now, response: &LeaderResponse) -> Result<(), AppendError> {
         let end = self.log.log_end_offset();
-        let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
+        let Ok(first) = BatchHeader::parse(&response.records) else { return Ok(()) };
         let lies_within = first.base_offset < end && first.last_offset().is_some_and(|last| end <= last);
-        if lies_within && (self.log.log_start_offset() == end || end <= leader_start) {
-            self.log.truncate_fully_and_start_at(now, first.base_offset)?;
-            self.set_follower_high_watermark(first.base_offset);
+        if lies_within && (self.log.log_start_offset() == end || end <= response.log_start_offset) {
+            self.empty_log(now, first.base_offset, response.replacement(false))?;
         }
         Ok(())
     }

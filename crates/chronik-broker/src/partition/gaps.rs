@@ -109,7 +109,6 @@ impl Partition {
     /// Fails the appends that wait for offsets up to the last gap's end, because their records may be lost.
     fn fail_lost_appends(&self, image: &MetadataImage, gaps_end: Offset) {
         if self.high_watermark() < gaps_end && self.read_only_mirror(image).is_none() {
-            self.has_uncommitted_gap.store(true, Ordering::Release);
             let waiting = self.replicas.lock().take_committed(gaps_end);
             fail(self.services.clock.now(), waiting, Vec::new());
         }
@@ -166,7 +165,6 @@ impl Partition {
             self.record_leading_with_holes();
         }
         let lost_count = self.log.accept_gaps(&gaps, uploaded_end)?;
-        self.has_uncommitted_gap.store(false, Ordering::Release);
         if let Some((first, last)) = first.zip(gaps.last()).filter(|_| 0 < lost_count) {
             tracing::error!(
                 "{}-{} has lost {lost_count} offsets between {first} and {}, and no other replica has them. Consumers \

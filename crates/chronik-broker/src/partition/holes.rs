@@ -76,7 +76,6 @@ impl Partition {
         }
         let has_hole = self.next_hole().is_some();
         self.fetches_from_hole.fetch_and(has_hole, Ordering::AcqRel);
-        self.has_uncommitted_gap.fetch_and(self.log.hole().is_some(), Ordering::AcqRel);
         Ok(if has_hole { backoff_ms(response.error).max(BACKOFF_MS) } else { 0 })
     }
 
@@ -100,7 +99,9 @@ impl Partition {
     ) -> Result<(), LogError> {
         let (config, end) = (self.log.config(), self.log.log_end_offset());
         if !hole.is_empty() && hole.end < end {
-            let is_deleted = !config.is_tiered && hole.end <= response.log_start_offset;
+            let is_deleted = !config.is_tiered
+                && hole.end <= response.log_start_offset
+                && !self.predates_untrusted_leader();
             if is_deleted && self.log.log_start_offset() < hole.end && hole.end <= self.high_watermark() {
                 return self.log.delete_records(hole.end).map(drop);
             }
@@ -119,7 +120,7 @@ impl Partition {
             self.index,
             hole.start,
         );
-        self.truncate_to(now, hole.start, response)
+        self.truncate_to(now, hole.start, response.replacement(false))
     }
 }
 

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::replicas::Role;
-use super::set_aside::CommittedRecords;
-use super::{Check, Partition, marker_batch};
+use super::set_aside::Replacement;
+use super::{Check, LeaderResponse, Partition, marker_batch};
 
 /// The state of a partition that only remote storage uses.
 #[derive(Default)]
@@ -134,7 +134,7 @@ impl Partition {
     }
 
     /// The offset up to which the log is known to equal the uploaded records, apart from its holes.
-    pub(super) fn common_end(&self, contents: &RemoteContents) -> Option<Offset> {
+    fn common_end(&self, contents: &RemoteContents) -> Option<Offset> {
         let mut end = contents.end_offset;
         for epoch in contents.epochs.iter().rev() {
             let own = self.log.end_offset_for_epoch(LeaderEpoch(epoch.epoch));
@@ -183,16 +183,13 @@ impl Partition {
             let contents = head.contents.as_ref().filter(|_| !config.cleanup_policy.compact);
             let common = contents.and_then(|contents| self.common_end(contents));
             let common = common.map(|end| self.log.hole_within().map_or(end, |hole| hole.min(end)));
-            let at_risk =
-                self.offsets_at_risk(Offset::ZERO, CommittedRecords::Safe, Offset(head.start_offset));
+            let bucket = Replacement { start: Offset(head.start_offset), diverges: false, has_gaps: false };
             if let Some(end) = common.filter(|end| needed_from <= *end && self.log.log_start_offset() < *end)
             {
-                self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end))?;
+                self.drop_records(now, end, bucket, || self.log.truncate_to(now, end))?;
                 self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
             } else {
-                self.log
-                    .set_aside(now, at_risk, || self.log.truncate_fully_and_start_at(now, needed_from))?;
-                self.set_follower_high_watermark(needed_from);
+                self.empty_log(now, needed_from, bucket)?;
             }
             Ok(self.log.log_end_offset())
         })
@@ -299,19 +296,15 @@ impl Partition {
 
     /// On an empty follower, skips the records that may be evicted if the broker is configured to (KIP-1023). Returns
     /// whether it did.
-    pub(super) fn skip_tiered_records(
-        &self,
-        now: Now,
-        leader_high_watermark: Offset,
-    ) -> Result<bool, LogError> {
+    pub(super) fn skip_tiered_records(&self, now: Now, response: &LeaderResponse) -> Result<bool, LogError> {
         let end = self.log.log_end_offset();
         if self.log.log_start_offset() < end || !self.log.config().skips_tiered_records {
             return Ok(false);
         }
         let offset = self.log.remote_bounds().evictable_below;
-        let skips = end < offset && offset <= leader_high_watermark;
+        let skips = end < offset && offset <= response.high_watermark;
         if skips {
-            self.restart_at(now, offset)?;
+            self.restart_at(now, offset, response)?;
         }
         Ok(skips)
     }

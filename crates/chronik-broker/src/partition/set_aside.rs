@@ -1,60 +1,81 @@
-//! Decides which records a replica sets aside before it drops them (REPL-6, ADR 95).
+//! Sets the records aside that a replica drops, unless they are known to be deleted or uncommitted (REPL-6, ADR 95).
 
-use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use chronik_metadata::RECOVERY_FORMAT;
-use chronik_types::{LeaderEpoch, Offset};
+use chronik_log::{Dropped, Evidence, LogError};
+use chronik_metadata::{GUARANTEE_FORMAT, RECOVERY_FORMAT};
+use chronik_types::{LeaderEpoch, Now, Offset};
 
 use super::Partition;
 
-/// Whether the committed records that a replica drops may be the only copy.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CommittedRecords {
-    /// The leader or the bucket has them, unless this log predates a recovery.
-    Safe,
-    AtRisk,
+/// What a replica knows about the log that replaces its records.
+#[derive(Clone, Copy)]
+pub(super) struct Replacement {
+    /// Its log start offset.
+    pub(super) start: Offset,
+    /// Whether it is known to have none of them.
+    pub(super) diverges: bool,
+    /// Whether it awaits records that it has lost.
+    pub(super) has_gaps: bool,
 }
 
 impl Partition {
-    /// The offsets to set aside before the records from `from` on are dropped.
-    pub(super) fn offsets_at_risk(
+    /// Sets the records from `from` on aside, and then calls `remove`, which drops them.
+    pub(super) fn drop_records<T>(
         &self,
+        now: Now,
         from: Offset,
-        committed: CommittedRecords,
-        leader_start: Offset,
-    ) -> Range<Offset> {
+        replacement: Replacement,
+        remove: impl FnOnce() -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
         let image = self.services.metadata.image();
+        let Some(state) = self.state_in(&image).filter(|_| RECOVERY_FORMAT <= image.format_version()) else {
+            return remove();
+        };
+        let (log_end, high_watermark) = (self.log.log_end_offset(), self.high_watermark());
+        // Any record from before a recovery may have been committed. If the leader lacks the records of a gap too, the
+        // later ones were lost with them.
+        let recovered_end = state.recovery_epoch.map_or(Offset::ZERO, |epoch| self.start_of_epoch(epoch));
+        let gaps_end = self.log.gaps().last().map_or(Offset::ZERO, |gap| gap.end);
         // A link truncates a mirror's committed records on purpose.
         let is_mirror = self.read_only_mirror(&image).is_some();
-        let recovery_epoch = self.state_in(&image).and_then(|state| state.recovery_epoch);
-        // Any record of an earlier epoch may have been committed.
-        let earlier = recovery_epoch
-            .and_then(|it| self.log.end_offset_for_epoch(LeaderEpoch(it.get().checked_sub(1)?)));
-        let committed_end = self.high_watermark().max(earlier.map_or(Offset::ZERO, |it| it.end_offset));
-        let has_only_copy = RECOVERY_FORMAT <= image.format_version()
-            && self.has_uncommitted_gap.load(Ordering::Acquire)
-            && self.log.hole().is_some();
-        let end = if self.log.last_record_epoch() < recovery_epoch || has_only_copy {
-            self.log.log_end_offset()
-        } else if RECOVERY_FORMAT <= image.format_version()
-            && !is_mirror
-            && committed == CommittedRecords::AtRisk
-            && leader_start < committed_end
-        {
-            committed_end
+        let committed_end =
+            if is_mirror { Offset::ZERO } else { high_watermark.max(recovered_end).max(gaps_end) };
+        let evidence = (GUARANTEE_FORMAT <= image.format_version())
+            .then(|| Evidence { committed_end, matched_in: self.matched_in() });
+        let head = image.remote_head(self.key()).filter(|head| head.is_tiered);
+        let retained_from = from.max(head.map_or(replacement.start, |head| Offset(head.start_offset)));
+        let kept = if self.predates_untrusted_leader() {
+            from..log_end
+        } else if replacement.diverges && committed_end <= from {
+            from..from
+        } else if evidence.is_some() || replacement.diverges || high_watermark < gaps_end && !is_mirror {
+            retained_from..log_end
         } else {
-            from
+            // Without evidence, an uncommitted record would be reported as lost.
+            retained_from..committed_end
         };
-        let head = image.remote_head(self.key());
-        let deleted_below = head.filter(|it| it.is_tiered).map_or(leader_start, |it| Offset(it.start_offset));
-        let uploaded_below = head.and_then(|head| self.common_end(head.contents.as_ref()?));
-        from.max(deleted_below).max(uploaded_below.unwrap_or(from))..end
+        if self.log.first_pending_offset().is_none() {
+            self.had_leader_gaps.store(replacement.has_gaps, Ordering::Release);
+        }
+        self.log.set_aside(now, &Dropped { from, kept, evidence, may_copy: true }, remove)
     }
 
-    /// The last leader epoch whose leader had all of this follower's records, as far as this process knows.
+    /// Whether a leader that may have lost records was elected after this log last matched a leader's.
+    pub(super) fn predates_untrusted_leader(&self) -> bool {
+        let image = self.services.metadata.image();
+        Some(self.matched_in()) < self.state_in(&image).and_then(|state| state.untrusted_epoch())
+    }
+
+    /// The last leader epoch whose leader had all of this replica's records, as far as this process knows.
     pub(crate) fn matched_in(&self) -> LeaderEpoch {
-        LeaderEpoch(self.matched_in.load(Ordering::Relaxed))
+        let confirmed = LeaderEpoch(self.matched_in.load(Ordering::Relaxed));
+        self.log.last_record_epoch().map_or(confirmed, |last| last.max(confirmed))
+    }
+
+    /// Whether this log may skip offsets because they were lost, instead of deleted or compacted.
+    pub(crate) fn may_have_gaps(&self) -> bool {
+        self.had_leader_gaps.load(Ordering::Acquire) || 0 < self.log.lost_offset_count()
     }
 
     /// Whether this replica has fetched or adopted all records that it can get back.

@@ -143,7 +143,7 @@ impl Partitions {
             let in_sync = change.old.as_ref().filter(|old| old.isr.contains(&self.cluster.node_id()));
             let matched_in = in_sync.map(|old| old.leader_epoch).max(partition.map(|it| it.matched_in()));
             self.unlock_and_delete(changing, &name, || {
-                self.delete_unless_needed(now, (key.0, &name), &change.new, matched_in);
+                self.remove_log(now, (key.0, &name), &change.new, matched_in);
             });
         }
     }

@@ -2,7 +2,6 @@
 //! the objects with their records there (TIER-5). Leaders and followers decide separately.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use chronik_log::Log;
@@ -11,11 +10,10 @@ use chronik_remote::audit::first_lost_offset;
 use chronik_types::{MonotonicMs, Now, Offset};
 
 use super::{Failure, Remote};
+use crate::partitions::BucketCheck;
 
 /// How often the free disk space is checked.
 const DISK_CHECK_MS: u64 = 2_000;
-/// Tiered logs are evicted early once less than a fifth of the disk, and less than this, is free.
-const AMPLE_FREE_BYTES: u64 = 32 << 30;
 
 #[derive(Default)]
 pub(super) struct Evictions {
@@ -25,17 +23,25 @@ pub(super) struct Evictions {
 }
 
 impl Remote {
-    /// Starts the evictions that the local retention or a filling disk demands.
+    /// Starts the evictions that the local retention or a filling disk demands, and the checks of set-aside records.
     pub(super) fn start_evictions(self: &Arc<Self>, now: Now, image: &MetadataImage) {
         if self.proof.hold().is_some() {
             return;
+        }
+        for check in self.partitions.take_bucket_checks() {
+            let remote = Arc::clone(self);
+            self.executor.spawn(async move {
+                if let Err(cause) = remote.check_bucket(&check).await {
+                    remote.report_failure("find set-aside records in the bucket", cause);
+                }
+            });
         }
         let is_due = |next: &mut MonotonicMs, interval_ms| {
             (*next <= now.monotonic).then(|| *next = now.monotonic.plus_ms(interval_ms)).is_some()
         };
         let mut evictions = self.evictions.lock();
         let filling = if is_due(&mut evictions.next_disk_check, DISK_CHECK_MS) {
-            self.filling_dirs()
+            self.partitions.logs.dirs().filling()
         } else {
             Vec::new()
         };
@@ -69,12 +75,20 @@ impl Remote {
         }
     }
 
-    fn filling_dirs(&self) -> Vec<&Path> {
-        let spaces = self.partitions.logs.dirs().spaces();
-        spaces
-            .filter(|(_, it)| it.usable_bytes < (it.total_bytes / 5).min(AMPLE_FREE_BYTES))
-            .map(|(dir, _)| dir)
-            .collect()
+    /// Looks for the objects with set-aside records, which are deleted only if the bucket has them.
+    async fn check_bucket(&self, check: &BucketCheck) -> Result<(), Failure> {
+        let _permit = self.eviction_checks.acquire(1).await;
+        let (head, store) = (self.head(check.key), &self.access()?.store);
+        let offsets = check.offsets.start.max(head.start_offset)..check.offsets.end;
+        let lost = first_lost_offset(store, check.key, &head, offsets).await?;
+        let current = self.head(check.key);
+        // A new head may have replaced the missing object.
+        let is_current =
+            if lost.is_some() { current == head } else { current.cleared_version == head.cleared_version };
+        if is_current && self.proof.hold().is_none() {
+            *check.found_end.lock() = Some(Offset(lost.unwrap_or(check.offsets.end)));
+        }
+        Ok(())
     }
 
     fn evictable_end(&self, key: PartitionKey, log: &Log, is_early: bool) -> Option<Offset> {

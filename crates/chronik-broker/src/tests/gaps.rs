@@ -282,6 +282,22 @@ fn a_leader_that_loses_uncommitted_records_hands_over_and_sets_the_later_ones_as
     }
 }
 
+#[test]
+fn a_leader_that_restarts_after_it_has_lost_uncommitted_records_still_sets_the_later_ones_aside() {
+    let (fixture, _waiting) = leader_with_waiting_requests();
+    empty_segment(&fixture, 6);
+    replica_fetch(&fixture, 2, 6, 0);
+    replica_fetch(&fixture, 3, 6, 0);
+    settle(&fixture);
+    apply(&fixture, vec![UnfenceBroker::new(NodeId(2), None).into()]);
+    replica_fetch(&fixture, 2, 6, 0);
+    assert_eq!(settle(&fixture), (2, vec![2]));
+    apply(&fixture, vec![SetFormatVersion::new(chronik_metadata::GUARANTEE_FORMAT).into()]);
+    let fixture = fixture.restart();
+    assert_eq!(super::set_aside::respond(&fixture, empty_response(0, 6, 6)), 6);
+    assert_eq!(super::set_aside::settled(&fixture), [8, 9]);
+}
+
 /// Its link would truncate all replicas at the gap's start, although the followers have committed records there.
 #[test]
 fn a_mirror_that_loses_uncommitted_records_hands_over_instead_of_copying_them_again() {

@@ -24,6 +24,7 @@ mod delete_records;
 mod disk;
 mod disk_failover;
 mod disk_syncs;
+mod dropped_records;
 mod features;
 mod fetch;
 mod fetcher_scaling;

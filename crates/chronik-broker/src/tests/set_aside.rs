@@ -17,12 +17,12 @@ use super::reassignment::{has_stray, remove_local_replica};
 use super::{Fixture, Task, code};
 use crate::partition::LeaderResponse;
 
-fn records(offsets: std::ops::Range<i64>) -> bytes::Bytes {
+pub(super) fn records(offsets: std::ops::Range<i64>) -> bytes::Bytes {
     offsets.flat_map(|at| as_stored(batch("value"), at, 1)).collect()
 }
 
 /// A follower outside the ISR with six records of epoch 1. It knows that three are committed.
-fn follower(format: u32) -> Fixture {
+pub(super) fn follower(format: u32) -> Fixture {
     let fixture = three_brokers();
     apply(&fixture, vec![SetFormatVersion::new(format).into()]);
     elect_leader(&fixture, 2);
@@ -40,18 +40,18 @@ fn recover(fixture: &Fixture) {
 }
 
 /// Applies a response of the current leader, and returns the next fetch offset.
-fn respond(fixture: &Fixture, response: LeaderResponse) -> i64 {
+pub(super) fn respond(fixture: &Fixture, response: LeaderResponse) -> i64 {
     let leader_epoch = fixture.partition("shared", 0).leader_epoch();
     apply_response(fixture, LeaderResponse { leader_epoch, ..response }).0
 }
 
-fn list(fixture: &Fixture) -> Vec<m::list_set_aside_response::ListedFile> {
+pub(super) fn list(fixture: &Fixture) -> Vec<m::list_set_aside_response::ListedFile> {
     fixture.run(Task::Controller);
     fixture.call::<_, m::ListSetAsideResponse>(0, &m::ListSetAsideRequest::default()).files
 }
 
 /// The offsets that are set aside once the follower is in the ISR again.
-fn settled(fixture: &Fixture) -> Vec<i64> {
+pub(super) fn settled(fixture: &Fixture) -> Vec<i64> {
     update_isr(fixture, &[1, 2, 3]);
     let files = list(fixture);
     assert!(files.iter().all(|file| !file.is_pending));
@@ -63,7 +63,7 @@ fn diverging_records_are_set_aside_only_if_they_may_have_been_committed() {
     for (format, is_recovery, end, expected) in [
         (RECOVERY_FORMAT, true, 4, vec![4, 5]),
         (RECOVERY_FORMAT, false, 3, vec![]),
-        (RECOVERY_FORMAT, false, 1, vec![1, 2]),
+        (RECOVERY_FORMAT, false, 1, vec![1, 2, 3, 4, 5]),
         (RECOVERY_FORMAT - 1, true, 1, vec![]),
     ] {
         let fixture = follower(format);
@@ -86,11 +86,12 @@ fn records_from_before_a_recovery_are_set_aside_even_if_the_log_has_later_ones()
     let records = as_stored(batch("value"), 6, epoch);
     assert_eq!(respond(&fixture, LeaderResponse { records, ..empty_response(0, 6, 3) }), 7);
     assert_eq!(respond(&fixture, diverging(0, 7, (1, 4))), 4);
-    assert_eq!(settled(&fixture), [4, 5]);
+    assert_eq!(settled(&fixture), [4, 5, 6]);
 }
 
+/// In this format, nothing shows at which offset the recovery began.
 #[test]
-fn a_restart_of_the_log_sets_aside_all_but_the_expired_records() {
+fn a_log_that_predates_a_recovery_is_set_aside_even_below_the_leaders_start() {
     for start in [0, 4, 9] {
         let fixture = follower(RECOVERY_FORMAT);
         recover(&fixture);
@@ -99,18 +100,19 @@ fn a_restart_of_the_log_sets_aside_all_but_the_expired_records() {
             respond(&fixture, LeaderResponse { error, log_start_offset, ..empty_response(0, 6, 0) }),
             start
         );
-        assert_eq!(settled(&fixture), (start..6).collect::<Vec<_>>());
+        assert_eq!(settled(&fixture), [0, 1, 2, 3, 4, 5]);
     }
 }
 
 #[test]
-fn the_reset_of_a_compacted_log_sets_aside_what_may_diverge() {
+fn the_reset_of_a_compacted_log_sets_aside_what_the_leader_does_not_return() {
     for (common_epoch, first) in [(1, 2), (0, 0)] {
         let fixture = follower(RECOVERY_FORMAT);
         let topic = ConfigResource::Topic("shared".into());
         apply(&fixture, vec![SetConfig::new(&topic, "cleanup.policy", Some("compact".to_owned())).into()]);
         recover(&fixture);
         assert_eq!(respond(&fixture, diverging(0, 6, (common_epoch, 2))), 0);
+        respond(&fixture, LeaderResponse { records: records(0..first), ..empty_response(0, 0, first) });
         assert_eq!(settled(&fixture), (first..6).collect::<Vec<_>>());
     }
 }
@@ -174,10 +176,12 @@ fn a_replica_that_is_removed_before_the_election_of_a_recovery_sets_its_log_asid
     assert_eq!(list(&fixture).pop().map(|it| it.start_offset..it.end_offset), Some(0..6));
 }
 
-fn set_replicas(fixture: &Fixture, replicas: &[i32], moving: Option<&Reassignment>) {
+pub(super) fn set_replicas(fixture: &Fixture, replicas: &[i32], moving: Option<&Reassignment>) {
     let epoch = fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().partition_epoch;
     let replicas: Vec<_> = replicas.iter().copied().map(NodeId).collect();
-    apply(fixture, vec![SetReplicas::new(TOPIC, INDEX, epoch, &replicas, moving).into()]);
+    // The controller would otherwise restore the replication factor.
+    let wanted = replicas.len().try_into().ok();
+    apply(fixture, vec![SetReplicas::new(TOPIC, INDEX, epoch, &replicas, moving).with_wanted(wanted).into()]);
 }
 
 /// The in-sync replicas may have lost records, which is known only when they register again.

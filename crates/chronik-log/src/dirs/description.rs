@@ -12,6 +12,9 @@ use super::LogDirs;
 use crate::Log;
 use crate::dir::LogDir;
 
+/// A directory is filling once less than a fifth of its disk, and less than this, is free.
+const AMPLE_FREE_BYTES: u64 = 32 << 30;
+
 /// One log directory as `DescribeLogDirs` shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogDirDescription {
@@ -104,6 +107,13 @@ impl LogDirs {
     /// The disk space of each online directory, if known.
     pub fn spaces(&self) -> impl Iterator<Item = (&Path, DiskSpace)> {
         self.online().filter_map(|dir| Some((dir.path.as_path(), self.disk.space(&dir.path).ok()?)))
+    }
+
+    /// The online directories that have little free space.
+    pub fn filling(&self) -> Vec<&Path> {
+        let spaces =
+            self.spaces().filter(|(_, it)| it.usable_bytes < (it.total_bytes / 5).min(AMPLE_FREE_BYTES));
+        spaces.map(|(dir, _)| dir).collect()
     }
 
     /// The directories that are no longer configured, but still have replicas that were not released.

@@ -303,6 +303,7 @@ impl LogDirs {
             Ok(path) if is_redundant => dir.removals.push_dir(now.monotonic, path),
             Ok(path) => {
                 tracing::warn!(%partition, path = %path.display(), "another log directory holds this partition; renamed this copy as stray and kept the data");
+                self.shared.set_aside.add_stray(path);
             }
             Err(error) => dir.take_offline(&error),
         }

@@ -11,7 +11,7 @@ use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::names::SET_ASIDE;
 use crate::scan::{BatchWalker, ScanError};
 
-/// A segment, or its end, that a truncation has removed from a log. The file's name has all fields.
+/// A segment, or its end, that a replica has dropped. The file's name has all fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetAsideFile {
     /// The log directory that holds the file.
@@ -26,8 +26,19 @@ pub struct SetAsideFile {
     pub leader_epoch: LeaderEpoch,
     /// The size of the file.
     pub size_bytes: u64,
-    /// Whether the log may still get the records back from its leader.
+    /// Whether it is not known yet that the records are lost.
     pub is_pending: bool,
+    /// Only a pending file has this. Without it, all its records may have been committed.
+    pub evidence: Option<Evidence>,
+}
+
+/// What a replica knew about its records when it dropped them. Release 0.6.0 ignores a file that has this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Evidence {
+    /// A leader whose log diverges before this offset may have lost committed records.
+    pub committed_end: Offset,
+    /// The last leader epoch whose leader is known to have had all of the replica's records.
+    pub matched_in: LeaderEpoch,
 }
 
 /// A part of a [`SetAsideFile`].
@@ -47,8 +58,11 @@ impl SetAsideFile {
         let Self { topic_id, partition, offsets, leader_epoch, size_bytes, .. } = self;
         let (start, end) = (offsets.start.get(), offsets.end.get());
         let state = if self.is_pending { "pending" } else { "records" };
+        let evidence =
+            self.evidence.map(|it| format!("_{}_{}", it.committed_end, it.matched_in)).unwrap_or_default();
         let prefix = Self::name_prefix(*topic_id, *partition);
-        self.log_dir.join(format!("{prefix}{start:020}_{end:020}_{leader_epoch}_{size_bytes}.{state}"))
+        self.log_dir
+            .join(format!("{prefix}{start:020}_{end:020}_{leader_epoch}_{size_bytes}{evidence}.{state}"))
     }
 
     /// The start of the names of a partition's files.
@@ -57,7 +71,8 @@ impl SetAsideFile {
     }
 
     pub(super) fn parse(log_dir: &Path, entry: &DirEntry) -> Option<Self> {
-        let mut fields = entry.name.strip_prefix(SET_ASIDE)?.split(['_', '.']);
+        let (stem, state) = entry.name.strip_prefix(SET_ASIDE)?.split_once('.')?;
+        let mut fields = stem.split('_');
         let file = Self {
             log_dir: log_dir.to_owned(),
             topic_id: TopicId(u128::from_str_radix(fields.next()?, 16).ok()?),
@@ -65,7 +80,13 @@ impl SetAsideFile {
             offsets: Offset(fields.next()?.parse().ok()?)..Offset(fields.next()?.parse().ok()?),
             leader_epoch: LeaderEpoch(fields.next()?.parse().ok()?),
             size_bytes: fields.next()?.parse().ok()?,
-            is_pending: fields.next()? == "pending",
+            is_pending: state == "pending",
+            evidence: fields.next().zip(fields.next()).and_then(|(end, epoch)| {
+                Some(Evidence {
+                    committed_end: Offset(end.parse().ok()?),
+                    matched_in: LeaderEpoch(epoch.parse().ok()?),
+                })
+            }),
         };
         (!entry.is_dir && !file.offsets.is_empty() && file.path().ends_with(&entry.name)).then_some(file)
     }

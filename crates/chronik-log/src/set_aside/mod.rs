@@ -1,9 +1,9 @@
-//! Keeps records that a truncation removes although they may have been committed (REPL-6, ADR 95).
+//! Keeps the records that a replica drops, until it is known whether they are lost (REPL-6, ADR 95).
 //!
 //! Each segment becomes a file in the log directory itself, which Kafka and recovery ignore, and which outlives the
-//! replica. A file is *pending* until `settle` has compared it with what the replica has fetched since. It is then
-//! deleted, or kept for an operator.
+//! replica. A file is *pending* until `settle` deletes it, or keeps its lost records for an operator.
 
+mod dirs;
 mod file;
 mod settle;
 
@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use chronik_disk::{DirEntry, Disk, DiskFile, OpenMode};
-use chronik_types::{LeaderEpoch, Now, Offset, TopicId};
+use chronik_types::{LeaderEpoch, Now, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use crate::dir::LogDir;
@@ -21,17 +21,34 @@ use crate::io_mutex::IoMutex;
 use crate::segment::Segment;
 use crate::{Log, LogError, LogManager, names};
 
-pub use file::{SetAsideChunk, SetAsideFile, read_set_aside_batches};
+pub use dirs::StrayDir;
+pub use file::{Evidence, SetAsideChunk, SetAsideFile, read_set_aside_batches};
+pub use settle::Absence;
 
 /// The size of one read or write.
 const CHUNK_BYTES: usize = 1 << 20;
 /// In a log directory: the file that is being written.
 const TEMPORARY: &str = "set-aside_new.tmp";
 
+/// The records that a log is about to drop.
+#[derive(Clone, Debug)]
+pub struct Dropped {
+    /// The log drops all records from this offset on.
+    pub from: Offset,
+    /// Those of them to set aside.
+    pub kept: Range<Offset>,
+    /// See [`SetAsideFile::evidence`].
+    pub evidence: Option<Evidence>,
+    /// Whether to copy a segment that cannot be linked, instead of failing.
+    pub may_copy: bool,
+}
+
 /// The set-aside files of all log directories.
 #[derive(Default)]
 pub(crate) struct SetAside {
     files: Mutex<BTreeMap<PathBuf, SetAsideFile>>,
+    /// The stray directories, and whether this process has examined each.
+    strays: Mutex<BTreeMap<PathBuf, bool>>,
     /// Held while a file changes, and until the truncation that follows its creation ends. Taken before a log's locks.
     changing: IoMutex<()>,
 }
@@ -45,6 +62,18 @@ impl SetAside {
         }
         let found = entries.iter().filter_map(|entry| SetAsideFile::parse(log_dir, entry));
         self.files.lock().extend(found.map(|file| (file.path(), file)));
+        for entry in entries.iter().filter(|entry| entry.is_dir && entry.name.ends_with(names::STRAY_DIR)) {
+            self.add_stray(log_dir.join(&entry.name));
+        }
+    }
+
+    /// The files of one partition in a log directory, by their first offsets.
+    fn files_of(&self, log_dir: &Path, key: (TopicId, PartitionIndex)) -> Vec<SetAsideFile> {
+        let Some(files) = Some(self.files.lock()).filter(|files| !files.is_empty()) else {
+            return Vec::new();
+        };
+        let own = files.range(log_dir.join(SetAsideFile::name_prefix(key.0, key.1))..).map(|(_, file)| file);
+        own.take_while(|it| (it.topic_id, it.partition) == key && it.log_dir == log_dir).cloned().collect()
     }
 
     pub(crate) fn files(&self) -> Vec<SetAsideFile> {
@@ -58,28 +87,36 @@ impl SetAside {
 }
 
 impl Log {
-    /// Durably sets the records at `offsets` aside, and only then calls `truncate`. That must remove the records from
-    /// `offsets.start` on, and may remove earlier ones.
+    /// Durably sets records aside, and only then calls `remove`, which drops them.
     pub fn set_aside<T>(
         &self,
         now: Now,
-        offsets: Range<Offset>,
-        truncate: impl FnOnce() -> Result<T, LogError>,
+        dropped: &Dropped,
+        remove: impl FnOnce() -> Result<T, LogError>,
     ) -> Result<T, LogError> {
-        let offsets = offsets.start.max(self.log_start_offset())..offsets.end.min(self.log_end_offset());
+        let kept = &dropped.kept;
+        let offsets = kept.start.max(self.log_start_offset())..kept.end.min(self.log_end_offset());
         if offsets.is_empty() {
-            return truncate();
+            return remove();
         }
         self.check_files(now);
         let _changing = self.dir.shared.set_aside.changing.lock();
         let segments_lock = self.segments_lock.lock();
         self.check_usable()?;
         let segments = self.view.lock().segments.clone();
+        let existing = self.set_aside_files();
         for segment in segments.iter().filter(|segment| 0 < segment.size_bytes) {
             let part =
                 offsets.start.max(Offset(segment.base_offset))..offsets.end.min(Offset(segment.next_offset));
-            if !part.is_empty() {
-                let kept = self.set_segment_aside(segment, part);
+            let leader_epoch = self.epoch_before(part.end).unwrap_or(LeaderEpoch::NONE);
+            // An interrupted truncation may have left a part of the segment.
+            let has_them = |it: &SetAsideFile| {
+                (it.leader_epoch, it.offsets.start) == (leader_epoch, part.start)
+                    && part.end <= it.offsets.end
+                    && self.dir.disk.exists(&it.path()).unwrap_or(false)
+            };
+            if !part.is_empty() && !existing.iter().any(has_them) {
+                let kept = self.set_segment_aside(segment, part, leader_epoch, dropped);
                 // A rename between two links of one file leaves both.
                 drop(self.dir.disk.remove_file(&self.dir.path.join(TEMPORARY)));
                 kept?;
@@ -87,63 +124,62 @@ impl Log {
         }
         self.dir.sync_entries()?;
         drop(segments_lock);
-        tracing::info!(
-            "Keeping offsets {} to {} of {} until it is known whether the leader has their records",
+        tracing::debug!(
+            "Keeping offsets {} to {} of {} until it is known whether their records are lost",
             offsets.start,
             offsets.end.get() - 1,
             self.partition,
         );
         self.dir.shared.wake_dir_listener();
-        truncate()
+        remove()
+    }
+
+    fn set_aside_files(&self) -> Vec<SetAsideFile> {
+        self.dir.shared.set_aside.files_of(&self.dir.path, (self.topic_id(), self.partition.partition))
     }
 
     /// The first offset of the partition's pending files in this log's directory.
-    pub(crate) fn first_pending_offset(&self) -> Option<Offset> {
-        let key = (self.topic_id(), self.partition.partition);
-        let files = Some(self.dir.shared.set_aside.files.lock()).filter(|files| !files.is_empty())?;
-        let from = self.dir.path.join(SetAsideFile::name_prefix(key.0, key.1));
-        let mut own =
-            files.range(from..).map(|(_, file)| file).take_while(|it| (it.topic_id, it.partition) == key);
-        own.find(|file| file.is_pending).map(|file| file.offsets.start)
+    pub fn first_pending_offset(&self) -> Option<Offset> {
+        self.set_aside_files().into_iter().find(|file| file.is_pending).map(|file| file.offsets.start)
     }
 
-    fn set_segment_aside(&self, segment: &Segment, offsets: Range<Offset>) -> Result<(), LogError> {
+    fn set_segment_aside(
+        &self,
+        segment: &Segment,
+        offsets: Range<Offset>,
+        leader_epoch: LeaderEpoch,
+        dropped: &Dropped,
+    ) -> Result<(), LogError> {
         let (dir, path) = (&self.dir, self.file_path(segment.base_offset, names::LOG));
-        let (topic_id, partition) = (self.topic_id(), self.partition.partition);
-        let leader_epoch = self.epoch_before(offsets.end).unwrap_or(LeaderEpoch::NONE);
-        // An interrupted truncation may have left a part of the segment.
-        let has_them = |it: &SetAsideFile| {
-            (it.topic_id, it.partition, it.leader_epoch) == (topic_id, partition, leader_epoch)
-                && it.offsets.start == offsets.start
-                && offsets.end <= it.offsets.end
-                && it.log_dir == dir.path
-                && dir.disk.exists(&it.path()).unwrap_or(false)
-        };
-        if dir.shared.set_aside.files().iter().any(has_them) {
-            return Ok(());
-        }
         let temporary = dir.path.join(TEMPORARY);
         let failed = |source| LogError::io("set aside the records of", &path, source);
         let mut contents = dir.open(&path, OpenMode::ReadWrite).map_err(failed)?;
         dir.disk.remove_file_if_exists(&temporary).map_err(failed)?;
-        // The truncation may shorten a segment that starts earlier in place, and a link would shrink with it.
-        let is_whole = segment.base_offset == offsets.start.get();
-        if !is_whole || dir.disk.hard_link(&path, &temporary).is_err() {
+        // A truncation shortens a segment that starts earlier in place, and a link would shrink with it.
+        let is_whole = dropped.from <= self.log_start_offset().max(Offset(segment.base_offset));
+        let is_linked = match is_whole.then(|| dir.disk.hard_link(&path, &temporary)) {
+            Some(Err(source)) if !dropped.may_copy => return Err(failed(source)),
+            linked => linked.is_some_and(|it| it.is_ok()),
+        };
+        if !is_linked {
             let found = self.find_truncation_point(&*contents, segment, offsets.start.get());
             let bytes = found.map_or(0, |(position, _)| position)..segment.size_bytes;
             let copied = dir.open(&temporary, OpenMode::CreateNew).map_err(failed)?;
             copy(&*contents, bytes, &*copied).map_err(failed)?;
             contents = copied;
         }
-        contents.sync_data().map_err(|source| dir.sync_failed(&temporary, source))?;
+        if !is_linked || self.recovery_point().get() < segment.next_offset {
+            contents.sync_data().map_err(|source| dir.sync_failed(&temporary, source))?;
+        }
         let file = SetAsideFile {
             log_dir: dir.path.clone(),
-            topic_id,
-            partition,
+            topic_id: self.topic_id(),
+            partition: self.partition.partition,
             leader_epoch,
             offsets,
             size_bytes: contents.len_bytes().map_err(failed)?,
             is_pending: true,
+            evidence: dropped.evidence,
         };
         dir.disk.rename(&temporary, &file.path()).map_err(failed)?;
         dir.shared.set_aside.files.lock().insert(file.path(), file);
@@ -164,6 +200,18 @@ fn copy(from: &dyn DiskFile, bytes: Range<u64>, to: &dyn DiskFile) -> io::Result
 }
 
 impl LogDir {
+    /// Adds a set-aside file as another name of `source`. The caller holds `changing`, and syncs the directory.
+    fn link_set_aside(&self, source: &Path, file: SetAsideFile) -> Result<(), LogError> {
+        let path = file.path();
+        if !self.disk.exists(&path).unwrap_or(false) {
+            self.disk
+                .hard_link(source, &path)
+                .map_err(|it| LogError::io("set aside the records of", source, it))?;
+        }
+        self.shared.set_aside.files.lock().insert(path, file);
+        Ok(())
+    }
+
     fn sync_entries(&self) -> Result<(), LogError> {
         self.disk.sync_dir(&self.path).map_err(|source| self.sync_failed(&self.path, source))
     }
@@ -173,6 +221,13 @@ impl LogManager {
     /// The files with set-aside records. Does no IO.
     pub fn set_aside_files(&self) -> Vec<SetAsideFile> {
         self.shared.set_aside.files()
+    }
+
+    /// Whether a file is pending, or a stray directory is not examined yet. Does no IO.
+    pub fn has_unsettled_set_aside(&self) -> bool {
+        let set_aside = &self.shared.set_aside;
+        let has_pending = set_aside.files.lock().values().any(|file| file.is_pending);
+        has_pending || set_aside.strays.lock().values().any(|is_examined| !is_examined)
     }
 
     /// The file with set-aside records that has this [path](SetAsideFile::path). Does no IO.
@@ -208,10 +263,14 @@ impl LogManager {
         }
     }
 
+    fn online_dir(&self, path: &Path) -> Result<&LogDir, LogError> {
+        let dir = self.dirs.open.iter().find(|dir| dir.path == path).ok_or(LogError::Closed)?;
+        dir.check_online().map(|()| &**dir)
+    }
+
     /// Renames or deletes a file. The caller holds `changing`.
     fn replace_set_aside(&self, file: &SetAsideFile, new: Option<SetAsideFile>) -> Result<(), LogError> {
-        let dir = self.dirs.open.iter().find(|dir| dir.path == file.log_dir).ok_or(LogError::Closed)?;
-        dir.check_online()?;
+        let dir = self.online_dir(&file.log_dir)?;
         let path = file.path();
         match &new {
             Some(new) => {

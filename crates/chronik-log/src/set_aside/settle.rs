@@ -1,8 +1,9 @@
-//! Compares a pending file with the log, after the replica has fetched its offsets again.
+//! Finds the lost records of a pending file. The broker decides about each batch that the replica's log does not have.
 
+use std::io;
 use std::ops::Range;
 
-use chronik_disk::{DiskFile, OpenMode};
+use chronik_disk::OpenMode;
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{LeaderEpoch, Offset};
 
@@ -12,126 +13,119 @@ use crate::reader::choose_segment;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::{Log, LogError, LogManager};
 
+/// What the replica's log shows about a set-aside batch that it does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Absence {
+    /// Nothing: the log starts later, or there is none.
+    Unknown,
+    /// The log has other records, or none, from this offset on.
+    DivergedAt(Offset),
+    /// The log continues the batch's history, so it has a gap there or is compacted.
+    Skipped,
+}
+
+/// Decides whether a batch is lost, given its leader epoch and last offset.
+type IsLost<'a> = &'a dyn Fn(LeaderEpoch, Offset, Absence) -> bool;
+
 impl LogManager {
-    /// Deletes a pending file if `log` has its records again. Otherwise keeps those that it lacks, and returns their
-    /// offsets. Does nothing while the log ends before them, unless it `is_caught_up` with its leader.
+    /// Compares a pending file with `log`. Keeps its lost records and returns their offsets, or else deletes it. Does
+    /// nothing while the log ends before them, unless it `is_caught_up` with its leader.
     pub fn settle_set_aside(
         &self,
         file: &SetAsideFile,
-        log: Option<&Log>,
+        log: &Log,
         is_caught_up: impl FnOnce() -> bool,
+        is_lost: IsLost<'_>,
     ) -> Result<Option<Range<Offset>>, LogError> {
-        let truncation_count = || log.map(|log| log.view.lock().truncation_count);
         let changing = self.shared.set_aside.changing.lock();
-        let count_before = truncation_count();
+        let truncation_count = log.view.lock().truncation_count;
         drop(changing);
-        if log.is_some_and(|log| log.log_end_offset() < file.offsets.end) && !is_caught_up() {
+        if log.log_end_offset() < file.offsets.end && !is_caught_up() {
             return Ok(None);
         }
-        let missing = match (self.disk.open(&file.path(), OpenMode::Read), log) {
-            (Err(error), _) if error.kind() == std::io::ErrorKind::NotFound => None,
-            (Err(error), _) => return Err(LogError::io("open", &file.path(), error)),
-            (Ok(_), None) => Some(file.offsets.clone()),
-            (Ok(contents), Some(log)) => {
-                let missing = log.missing_of(file, &*contents)?;
-                if missing.as_ref() != Some(&file.offsets) {
-                    log.sync_up_to(log.log_end_offset())?;
-                }
-                missing
-            }
-        };
+        let lost = self.find_lost(file, Some(log), is_lost)?;
+        if lost.as_ref() != Some(&file.offsets) {
+            log.sync_up_to(log.log_end_offset())?;
+        }
         let _changing = self.shared.set_aside.changing.lock();
-        if truncation_count() != count_before {
+        // The log may have dropped the same records again, and relied on this file.
+        if log.view.lock().truncation_count != truncation_count || log.check_usable().is_err() {
             return Ok(None);
         }
-        let kept = missing.clone().map(|offsets| SetAsideFile { offsets, is_pending: false, ..file.clone() });
-        self.replace_set_aside(file, kept)?;
-        Ok(missing)
+        self.replace_set_aside(file, lost.clone().map(|offsets| file.as_lost(offsets)))?;
+        Ok(lost)
+    }
+
+    /// Keeps the lost records of a removed replica's pending file, and returns their offsets. The others stay pending.
+    pub fn split_set_aside(
+        &self,
+        file: &SetAsideFile,
+        is_lost: IsLost<'_>,
+    ) -> Result<Option<Range<Offset>>, LogError> {
+        let Some(lost) = self.find_lost(file, None, is_lost)? else { return Ok(None) };
+        let _changing = self.shared.set_aside.changing.lock();
+        let dir = self.online_dir(&file.log_dir)?;
+        for offsets in [file.offsets.start..lost.start, lost.end..file.offsets.end] {
+            if !offsets.is_empty() && file.evidence.is_some() {
+                dir.link_set_aside(&file.path(), SetAsideFile { offsets, ..file.clone() })?;
+            }
+        }
+        dir.sync_entries()?;
+        self.replace_set_aside(file, Some(file.as_lost(lost.clone())))?;
+        Ok(Some(lost))
+    }
+
+    /// The offsets from a file's first lost batch to its last one.
+    fn find_lost(
+        &self,
+        file: &SetAsideFile,
+        log: Option<&Log>,
+        is_lost: IsLost<'_>,
+    ) -> Result<Option<Range<Offset>>, LogError> {
+        let failed = |source| LogError::io("read", &file.path(), source);
+        let contents = match self.disk.open(&file.path(), OpenMode::Read) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(failed)?,
+        };
+        let mut walker = BatchWalker::batches(&*contents, 0, file.size_bytes);
+        let mut cursor = log.map(|log| HeaderCursor { log, current: None });
+        let (mut lost, mut next): (Option<Range<Offset>>, _) = (None, file.offsets.start);
+        loop {
+            let (offsets, epoch, header) = match walker.next_batch() {
+                Ok(Some((found, _))) if file.covers(&found.header) && 0 < found.header.record_count => {
+                    let end = Offset(found.last_offset().saturating_add(1));
+                    (found.header.base_offset..end, found.header.partition_leader_epoch, Some(found.header))
+                }
+                Ok(Some(_)) => continue,
+                Ok(None) => return Ok(lost),
+                Err(ScanError::Io(source)) => return Err(failed(source)),
+                // Corrupt bytes stand for the offsets up to the next intact batch.
+                Err(ScanError::Batch { position, .. }) => {
+                    let follows = |it: &BatchHeader| file.covers(it) && next <= it.base_offset;
+                    let found = walker.search_after(position, follows).map_err(failed)?;
+                    walker.seek(found.map_or(file.size_bytes, |it| it.position));
+                    let end = found.map_or(file.offsets.end, |it| it.header.base_offset);
+                    (next..end, found.map_or(file.leader_epoch, |it| it.header.partition_leader_epoch), None)
+                }
+            };
+            let offsets = offsets.start.max(file.offsets.start)..offsets.end.min(file.offsets.end);
+            if offsets.is_empty() {
+                continue;
+            }
+            next = next.max(offsets.end);
+            let last = Offset(offsets.end.get() - 1);
+            let absence =
+                cursor.as_mut().map_or(Ok(Some(Absence::Unknown)), |it| it.absence(epoch, last, header))?;
+            if absence.is_some_and(|absence| is_lost(epoch, last, absence)) {
+                lost = Some(lost.map_or(offsets.start, |it| it.start.min(offsets.start))..next);
+            }
+        }
     }
 }
 
-impl Log {
-    /// The offsets from the first to the last batch of a file that this log lacks, and has neither deleted nor evicted.
-    fn missing_of(
-        &self,
-        file: &SetAsideFile,
-        contents: &dyn DiskFile,
-    ) -> Result<Option<Range<Offset>>, LogError> {
-        let failed = |source| LogError::io("read", &file.path(), source);
-        let mut walker = BatchWalker::batches(contents, 0, file.size_bytes);
-        let mut cursor = HeaderCursor { log: self, current: None };
-        let is_compacted = self.config().cleanup_policy.compact;
-        let (mut missing, mut next): (Option<Range<Offset>>, _) = (None, file.offsets.start);
-        loop {
-            let found = match walker.next_header() {
-                Ok(Some(found)) => found,
-                Ok(None) => return Ok(missing),
-                Err(ScanError::Io(source)) => return Err(failed(source)),
-                Err(ScanError::Batch { .. }) => {
-                    let end = file.offsets.end;
-                    let has_rest = end <= next || self.has_rest_of(file, next, &mut cursor)?;
-                    return Ok(if has_rest {
-                        missing
-                    } else {
-                        Some(missing.map_or(next, |it| it.start)..end)
-                    });
-                }
-            };
-            let batch = found.header;
-            if !file.covers(&batch) || batch.record_count == 0 {
-                continue;
-            }
-            let start = batch.base_offset.max(file.offsets.start);
-            next = next.max(Offset(found.last_offset().saturating_add(1)).min(file.offsets.end));
-            // Compaction keeps a batch's last offset. An absent batch may have been lost, here or on a leader.
-            let is_same = |own: BatchHeader| {
-                (own.partition_leader_epoch, own.last_offset())
-                    == (batch.partition_leader_epoch, batch.last_offset())
-                    && (is_compacted || (own.base_offset, own.crc) == (batch.base_offset, batch.crc))
-            };
-            if !cursor.seek(start.get())?.is_some_and(is_same)
-                && !self.has_removed(next, batch.partition_leader_epoch)
-                && !self.has_removed(next, file.leader_epoch)
-            {
-                missing = Some(missing.map_or(start, |it| it.start)..next);
-            }
-        }
-    }
-
-    /// Whether this log has a file's records from `start` on, which cannot be compared. Logs that agree on an offset's
-    /// epoch agree before it, apart from their gaps.
-    fn has_rest_of(
-        &self,
-        file: &SetAsideFile,
-        start: Offset,
-        cursor: &mut HeaderCursor<'_>,
-    ) -> Result<bool, LogError> {
-        let end = file.offsets.end;
-        let mut offset = self.log_start_offset().clamp(start, end);
-        if start < offset && !self.has_removed(offset, file.leader_epoch)
-            || offset < end && self.epoch_before(end) != Some(file.leader_epoch)
-        {
-            return Ok(false);
-        }
-        while offset < end {
-            let own = cursor.seek(offset.get())?.filter(|own| own.base_offset <= offset);
-            let Some(last_offset) = own.and_then(|own| own.last_offset()) else { return Ok(false) };
-            offset = Offset(last_offset.get().saturating_add(1));
-        }
-        Ok(true)
-    }
-
-    /// Whether the records below `end` are deleted, or are in the bucket and lead up to a record of `epoch`.
-    fn has_removed(&self, end: Offset, epoch: LeaderEpoch) -> bool {
-        if end <= self.retained_start_offset() {
-            // The start also passes an accepted gap.
-            return self.lost_offset_count() == 0;
-        }
-        // The log continues the bucket's history, and an epoch has only one history.
-        let start = self.log_start_offset();
-        end <= start
-            && Some(end) <= self.remote_bounds().uploaded_end
-            && self.view.lock().epochs.epoch_for_offset(start.get()) == Some(epoch.get())
+impl SetAsideFile {
+    fn as_lost(&self, offsets: Range<Offset>) -> Self {
+        Self { offsets, is_pending: false, evidence: None, ..self.clone() }
     }
 }
 
@@ -143,6 +137,40 @@ struct HeaderCursor<'a> {
 }
 
 impl HeaderCursor<'_> {
+    /// Why the log lacks the batch of `epoch` that has `offset`, or `None` if it has it. Without a `header`, the batch is
+    /// corrupt, and may be of an earlier epoch.
+    fn absence(
+        &mut self,
+        epoch: LeaderEpoch,
+        offset: Offset,
+        header: Option<BatchHeader>,
+    ) -> Result<Option<Absence>, LogError> {
+        let (log, is_compacted) = (self.log, self.log.config().cleanup_policy.compact);
+        if offset < log.log_start_offset() {
+            return Ok(Some(Absence::Unknown));
+        }
+        let is_same = |own: BatchHeader| match header {
+            // Compaction keeps a batch's last offset.
+            Some(batch) => {
+                (own.partition_leader_epoch, own.last_offset()) == (epoch, batch.last_offset())
+                    && (is_compacted || (own.base_offset, own.crc) == (batch.base_offset, batch.crc))
+            }
+            None => own.base_offset <= offset && own.partition_leader_epoch <= epoch,
+        };
+        if self.seek(offset.get())?.is_some_and(is_same) {
+            return Ok(None);
+        }
+        let own_epoch = log.epoch_before(Offset(offset.get().saturating_add(1)));
+        // A log does not learn of the start of an epoch that was compacted away before it was copied.
+        let continues = own_epoch == Some(epoch) || is_compacted && own_epoch < Some(epoch);
+        let end = log.log_end_offset();
+        Ok(Some(if offset < end && continues {
+            Absence::Skipped
+        } else {
+            Absence::DivergedAt(log.end_offset_for_epoch(epoch).map_or(end, |it| it.end_offset).min(offset))
+        }))
+    }
+
     /// The first batch that ends at or after `offset`.
     fn seek(&mut self, offset: i64) -> Result<Option<BatchHeader>, LogError> {
         let (log, view) = (self.log, self.log.view.lock());

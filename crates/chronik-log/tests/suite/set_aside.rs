@@ -3,8 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation};
-use chronik_log::{CleanupPolicy, LogConfig, LogError, RemoteBounds, read_set_aside_batches};
+use chronik_disk::{Crash, Fault, FaultRule, Operation};
+use chronik_log::{
+    Absence, CleanupPolicy, Dropped, LogConfig, LogError, RemoteBounds, read_set_aside_batches,
+};
 use chronik_types::{LeaderEpoch, LogIndex, Offset, TopicId};
 
 use crate::common::compaction::all_batches;
@@ -21,7 +23,9 @@ fn written() -> Node {
 
 fn truncate(node: &Node, offset: i64) -> Result<bool, LogError> {
     let log = node.log();
-    log.set_aside(now_at(0), Offset(offset)..Offset(40), || log.truncate_to(now_at(0), Offset(offset)))
+    let dropped =
+        Dropped { from: Offset(offset), kept: Offset(offset)..Offset(40), evidence: None, may_copy: true };
+    log.set_aside(now_at(0), &dropped, || log.truncate_to(now_at(0), Offset(offset)))
 }
 
 #[track_caller]
@@ -32,8 +36,14 @@ fn assert_set_aside(node: &Node, offsets: Range<i64>) {
 }
 
 fn settle(node: &Node, is_caught_up: bool) {
+    settle_with(node, is_caught_up, |_| true);
+}
+
+fn settle_with(node: &Node, is_caught_up: bool, is_lost: impl Fn(Absence) -> bool) {
     for file in node.manager.set_aside_files().iter().filter(|file| file.is_pending) {
-        node.manager.settle_set_aside(file, Some(&node.log()), || is_caught_up).unwrap();
+        node.manager
+            .settle_set_aside(file, &node.log(), || is_caught_up, &|_, _, absence| is_lost(absence))
+            .unwrap();
     }
 }
 
@@ -182,38 +192,23 @@ fn kept_offsets(node: &Node) -> Vec<i64> {
 }
 
 #[test]
-fn a_gap_in_a_compacted_log_does_not_pass_for_compaction() {
+fn a_gap_in_a_compacted_log_is_not_a_divergence() {
     for lost in [0..0, 7..10] {
         let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
         let node = fetched_again(config, lost.clone());
-        settle(&node, true);
+        settle_with(&node, true, |absence| absence == Absence::Skipped);
         assert_set_aside(&node, lost);
     }
 }
 
 #[test]
-fn a_gap_keeps_the_records_after_a_broken_header() {
-    for (lost, kept) in [(0..0, 0..0), (7..10, 5..13)] {
+fn the_records_after_a_broken_header_are_compared_too() {
+    for (lost, kept) in [(0..0, 0..0), (7..10, 7..10)] {
         let node = fetched_again(small_segments(), lost);
         node.disk.corrupt(&node.manager.set_aside_files()[0].path(), 16, 1).unwrap();
         settle(&node, true);
         assert_eq!(kept_offsets(&node), kept.collect::<Vec<_>>());
     }
-}
-
-#[test]
-fn an_accepted_gap_at_the_log_start_does_not_pass_for_a_deletion() {
-    let node = fetched_again(small_segments(), 0..0);
-    let log = node.log();
-    node.manager.shutdown(now_at(0)).unwrap();
-    drop(log);
-    node.disk.remove_file(&segment(0, "log")).unwrap();
-    let node = node.restart(Crash::Process, "boot-1");
-    let log = node.log();
-    log.guard_gaps(Offset::ZERO);
-    log.accept_gaps(&log.gaps(), Offset::ZERO).unwrap();
-    settle(&node, true);
-    assert_set_aside(&node, 5..13);
 }
 
 fn tiered() -> LogConfig {
@@ -227,21 +222,6 @@ fn upload(node: &Node, end: i64) {
         RemoteBounds { tiered_start, evictable_below, uploaded_end: Some(Offset(end)) },
         LogIndex(1),
     );
-}
-
-#[test]
-fn evicted_records_stay_unless_the_log_continues_their_epoch() {
-    for (epoch, kept) in [(0, 0..0), (1, 5..40)] {
-        let node = Node { config: Arc::new(tiered()), ..written() };
-        truncate(&node, 5).unwrap();
-        let log = node.log();
-        log.truncate_fully_and_start_at(now_at(0), Offset(50)).unwrap();
-        log.append_as_follower(now_at(0), copied(batch(BASE_MS, &[b"later"]), 50, epoch), LeaderEpoch(1))
-            .unwrap();
-        upload(&node, 50);
-        settle(&node, true);
-        assert_set_aside(&node, kept);
-    }
 }
 
 #[test]

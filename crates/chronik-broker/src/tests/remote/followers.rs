@@ -1,13 +1,16 @@
 //! A follower of a tiered partition follows its leader's deletions, but not its evictions.
 
 use chronik_coordinator::Producer;
-use chronik_metadata::{CommitRemote, ConfigResource, RemoteContents, SetConfig, SetLogStart};
+use chronik_metadata::{
+    CommitRemote, ConfigResource, RemoteContents, SetConfig, SetLogStart, SetRemoteLocation,
+};
 use chronik_protocol::records::{BatchOptions, ControlType, EndTxnMarker};
-use chronik_types::{Offset, ProducerEpoch, ProducerId};
+use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId};
 
 use super::Setup;
 use crate::clock::Clock as _;
 use crate::partition::{Applied, LeaderResponse, marker_batch};
+use crate::tests::dropped_records::{on_disk, reported};
 use crate::tests::followers::{apply_response, as_stored, batch, empty_response};
 use crate::tests::leadership::{TOPIC, apply, create_shared, elect_leader};
 
@@ -139,5 +142,40 @@ fn follower_forgets_uncommitted_records_that_end_at_its_leaders_start() {
             );
             assert_eq!(!partition.log().idle_producers(Offset(6)).is_empty(), is_kept);
         }
+    }
+}
+
+#[test]
+fn follower_that_restarts_at_its_leaders_local_start_keeps_its_log_until_it_has_found_the_objects() {
+    for is_lost in [false, true] {
+        let setup = follower();
+        let fixture = &setup.fixture;
+        let location = fixture.image().remote_location_of(crate::tests::NODE).unwrap().to_owned();
+        apply(
+            fixture,
+            [2, 3].map(|node_id| SetRemoteLocation { node_id, location: location.clone() }.into()).to_vec(),
+        );
+        elect_leader(fixture, 1);
+        setup.pass(30_000);
+        elect_leader(fixture, 2);
+        setup.set_down(true);
+        let (error, log_start_offset) = (ErrorCode::OffsetOutOfRange, Offset(9));
+        let response = LeaderResponse { error, log_start_offset, ..empty_response(3, 5, 9) };
+        assert_eq!(apply_response(fixture, response).0, 9);
+        let pass = || {
+            for _ in 0..3 {
+                fixture.run(crate::node::Task::Controller);
+                setup.pass(10_000);
+            }
+        };
+        pass();
+        assert_eq!(on_disk(fixture), [0, 1, 2, 3, 4]);
+        if is_lost {
+            chronik_remote::Bucket::delete(&setup.bucket.inner, setup.keys(".data"), Box::new(drop));
+        }
+        setup.set_down(false);
+        pass();
+        let expected: Vec<i64> = (0..5).filter(|_| is_lost).collect();
+        assert_eq!((reported(fixture), on_disk(fixture)), (expected.clone(), expected));
     }
 }

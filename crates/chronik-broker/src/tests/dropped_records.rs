@@ -1,0 +1,260 @@
+//! Everything that a replica drops stays on its disk until it is known not to be lost (ADR 95).
+
+use std::ops::Range;
+use std::path::Path;
+
+use chronik_disk::{Crash, Disk as _, Fault, FaultRule, Operation};
+use chronik_log::read_set_aside_batches;
+use chronik_metadata::{
+    ConfigResource, EpochStart, FenceBroker, GUARANTEE_FORMAT, LogReport, PartitionKey, RegisterBroker,
+    ReportLog, SetConfig, SetPartitionLeader, UnfenceBroker, UpdateIsr,
+};
+use chronik_protocol::records::BatchIter;
+use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset};
+
+use super::followers::{as_stored, batch, diverging, empty_response, restart_with_hole, update_isr};
+use super::leadership::{INDEX, TOPIC, apply, elect_leader};
+use super::reassignment::has_stray;
+use super::set_aside::{follower, list, records, respond, set_replicas, settled};
+use super::{Fixture, LOG_DIR, Task};
+use crate::partition::LeaderResponse;
+use crate::partitions::Partitions;
+
+/// Longer than the grace period of a removed replica.
+const LONG_MS: u64 = 400_000;
+
+/// A follower outside the ISR with six records of epoch 1, of which it knows three to be committed.
+fn started() -> Fixture {
+    let fixture = follower(GUARANTEE_FORMAT);
+    fixture.broker.partitions.clean_up_stray_logs();
+    fixture
+}
+
+/// Reports a log with these offsets of epoch 1.
+fn report(fixture: &Fixture, node: i32, offsets: Range<i64>) {
+    let image = fixture.image();
+    let leader_epoch = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().leader_epoch;
+    let epochs = vec![EpochStart { epoch: 1, start_offset: offsets.start }];
+    let (start_offset, end_offset) = (offsets.start, offsets.end);
+    let report = LogReport { broker_id: node, start_offset, end_offset, epochs, gaps: Vec::new() };
+    let (key, epoch) =
+        (PartitionKey { topic_id: TOPIC, index: INDEX }, image.broker(NodeId(node)).unwrap().epoch);
+    apply(fixture, vec![ReportLog::new(key, leader_epoch, epoch, report).into()]);
+}
+
+/// Elects a broker uncleanly, whose log has these offsets.
+fn recover_with(fixture: &Fixture, node: i32, offsets: Range<i64>) {
+    apply(fixture, vec![SetPartitionLeader::new(TOPIC, INDEX, None).into()]);
+    update_isr(fixture, &[5 - node]);
+    report(fixture, node, offsets);
+    let election =
+        SetPartitionLeader { unclean: true, ..SetPartitionLeader::new(TOPIC, INDEX, Some(NodeId(node))) };
+    let recovered = UpdateIsr::new(TOPIC, INDEX, &[NodeId(node)], None).with_recovery(true);
+    apply(fixture, vec![election.into(), recovered.into()]);
+}
+
+/// The offsets of all set-aside records, including pending ones.
+pub(super) fn on_disk(fixture: &Fixture) -> Vec<i64> {
+    let batches = read_set_aside_batches(&fixture.disk, Path::new(LOG_DIR), TOPIC, INDEX).unwrap();
+    let mut offsets: Vec<_> =
+        BatchIter::new(&batches).map(|it| it.unwrap().header.base_offset.get()).collect();
+    offsets.sort_unstable();
+    offsets
+}
+
+/// The offsets that operators see, none of which is pending.
+pub(super) fn reported(fixture: &Fixture) -> Vec<i64> {
+    let files = list(fixture).into_iter().filter(|file| file.start_offset < file.end_offset);
+    files.inspect(|file| assert!(!file.is_pending)).flat_map(|it| it.start_offset..it.end_offset).collect()
+}
+
+fn pass(fixture: &Fixture, ms: u64) {
+    fixture.run(Task::Controller);
+    fixture.advance(ms);
+    fixture.run(Task::Controller);
+}
+
+fn starting_at(start: i64, response: LeaderResponse) -> LeaderResponse {
+    LeaderResponse { log_start_offset: Offset(start), ..response }
+}
+
+fn out_of_range(start: i64) -> LeaderResponse {
+    starting_at(start, LeaderResponse { error: ErrorCode::OffsetOutOfRange, ..empty_response(0, 6, 0) })
+}
+
+#[test]
+fn an_ordinary_failover_sets_nothing_aside_and_neither_does_retention() {
+    for response in [diverging(0, 6, (1, 3)), out_of_range(9)] {
+        let fixture = started();
+        elect_leader(&fixture, 3);
+        assert_ne!(respond(&fixture, response), 6);
+        assert_eq!(on_disk(&fixture), [0; 0]);
+    }
+}
+
+#[test]
+fn records_that_an_unclean_election_has_lost_are_reported_although_the_leader_has_deleted_their_offsets() {
+    for start in [5, 6, 9] {
+        let fixture = started();
+        respond(&fixture, empty_response(0, 6, 6));
+        recover_with(&fixture, 3, 0..4);
+        if start == 5 {
+            respond(&fixture, starting_at(5, diverging(0, 6, (1, 5))));
+        }
+        let response =
+            if start == 9 { out_of_range(9) } else { starting_at(start, empty_response(0, start, 9)) };
+        assert_eq!(respond(&fixture, response), start);
+        assert_eq!(settled(&fixture), [4, 5], "{start}");
+    }
+}
+
+#[test]
+fn a_second_recovery_does_not_hide_what_the_first_has_lost() {
+    let fixture = started();
+    recover_with(&fixture, 3, 0..4);
+    recover_with(&fixture, 2, 8..9);
+    respond(&fixture, out_of_range(9));
+    assert_eq!(settled(&fixture), [4, 5]);
+}
+
+#[test]
+fn a_replica_that_is_removed_after_an_unclean_election_reports_only_the_lost_records() {
+    for (end, lost) in [(4, vec![4, 5]), (6, vec![])] {
+        let fixture = started();
+        recover_with(&fixture, 3, 0..end);
+        set_replicas(&fixture, &[2, 3], None);
+        assert_eq!((reported(&fixture), on_disk(&fixture).len()), (lost.clone(), 6));
+        pass(&fixture, LONG_MS);
+        assert_eq!((reported(&fixture), on_disk(&fixture)), (lost.clone(), lost));
+    }
+}
+
+#[test]
+fn a_removed_replica_is_deleted_after_a_grace_period_with_a_leader_and_a_current_image() {
+    let fixture = started();
+    set_replicas(&fixture, &[2, 3], None);
+    pass(&fixture, 60_000);
+    assert_eq!((list(&fixture).len(), on_disk(&fixture).len()), (0, 6));
+    *fixture.metadata.lease_until.lock() = MonotonicMs(0);
+    pass(&fixture, LONG_MS);
+    *fixture.metadata.lease_until.lock() = MonotonicMs(u64::MAX);
+    apply(&fixture, [2, 3].map(|node| FenceBroker::new(NodeId(node), None).into()).to_vec());
+    pass(&fixture, LONG_MS);
+    assert!(list(&fixture)[0].is_pending, "operators can read the records of a partition without a leader");
+    apply(&fixture, vec![UnfenceBroker::new(NodeId(2), None).into()]);
+    elect_leader(&fixture, 2);
+    pass(&fixture, 60_000);
+    assert_eq!(on_disk(&fixture).len(), 6);
+    pass(&fixture, LONG_MS);
+    assert_eq!((list(&fixture).len(), on_disk(&fixture).len()), (0, 0));
+}
+
+#[test]
+fn a_removed_replica_reports_what_the_others_lose_within_the_grace_period() {
+    for seed in 0..4 {
+        let fixture = started();
+        set_replicas(&fixture, &[2, 3], None);
+        let fixture = fixture.crash(Crash::PowerLoss { seed }).start();
+        fixture.broker.partitions.clean_up_stray_logs();
+        recover_with(&fixture, 3, 0..4);
+        assert_eq!(reported(&fixture), [4, 5]);
+        recover_with(&fixture, 2, 0..2);
+        assert_eq!(reported(&fixture), [2, 3, 4, 5]);
+    }
+}
+
+#[test]
+fn a_full_disk_sheds_a_removed_replica_without_a_grace_period() {
+    let fixture = started();
+    fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
+    set_replicas(&fixture, &[2, 3], None);
+    assert_eq!((list(&fixture).len(), on_disk(&fixture).len(), has_stray(&fixture)), (0, 0, false));
+    assert!(fixture.broker.partitions.logs.logs().is_empty());
+}
+
+#[test]
+fn a_removed_replica_that_cannot_be_recovered_is_set_aside_too() {
+    let stopped = started().shut_down();
+    stopped.disk.inject(FaultRule::once(Operation::ReadDir, "shared-0", Fault::Io));
+    let fixture = stopped.start();
+    fixture.broker.partitions.clean_up_stray_logs();
+    assert_eq!(fixture.broker.partitions.logs.failed().len(), 1);
+    set_replicas(&fixture, &[2, 3], None);
+    recover_with(&fixture, 3, 0..4);
+    assert_eq!((reported(&fixture), has_stray(&fixture)), (vec![4, 5], false));
+}
+
+#[test]
+fn a_stray_directory_is_listed_until_it_is_deleted_and_its_lost_records_are_reported_once() {
+    let fixture = follower(GUARANTEE_FORMAT);
+    set_replicas(&fixture, &[2, 3], None);
+    recover_with(&fixture, 3, 0..4);
+    let logs = std::sync::Arc::clone(&fixture.broker.partitions.logs);
+    Partitions::new(std::sync::Arc::clone(&fixture.broker.cluster), logs).clean_up_stray_logs();
+    let fixture = fixture.restart();
+    fixture.broker.partitions.clean_up_stray_logs();
+    assert_eq!(reported(&fixture), [4, 5]);
+    for (_, file) in fixture.broker.partitions.set_aside_files() {
+        fixture.broker.partitions.logs.discard_set_aside(&file).unwrap();
+    }
+    let fixture = fixture.restart();
+    fixture.broker.partitions.clean_up_stray_logs();
+    let [stray] = &list(&fixture)[..] else { panic!("{:?}", list(&fixture)) };
+    assert!(stray.topic == "shared" && stray.path.ends_with("-stray") && 0 < stray.size_bytes, "{stray:?}");
+    fixture.disk.remove_dir_all(Path::new(&stray.path)).unwrap();
+    assert!(list(&fixture).is_empty());
+}
+
+#[test]
+fn a_late_member_reports_the_records_that_all_compared_members_lack() {
+    let fixture = started();
+    for node in [2, 3].map(NodeId) {
+        let broker = fixture.image().broker(node).cloned().unwrap();
+        let killed = RegisterBroker {
+            previous_broker_epoch: Some(broker.epoch.get()),
+            is_after_unclean_exit: true,
+            ..RegisterBroker::new(node, 99, broker.endpoints.clone())
+        };
+        apply(&fixture, vec![killed.into(), UnfenceBroker::new(node, None).into()]);
+    }
+    report(&fixture, 2, 0..4);
+    report(&fixture, 3, 0..4);
+    elect_leader(&fixture, 3);
+    assert_eq!(fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().recovery_epoch, None);
+    assert_eq!(respond(&fixture, diverging(0, 6, (1, 4))), 4);
+    assert_eq!(settled(&fixture), [4, 5]);
+}
+
+#[test]
+fn records_after_a_hole_are_kept_until_they_are_fetched_again_or_known_to_be_uncommitted() {
+    let fixture = restart_with_hole(started(), 1);
+    elect_leader(&fixture, 3);
+    let response = LeaderResponse { records: records(1..5), ..empty_response(0, 1, 5) };
+    assert_eq!(respond(&fixture, response.clone()), 1);
+    assert_eq!(on_disk(&fixture), [1, 2, 3, 4, 5]);
+    assert_eq!(respond(&fixture, response), 5);
+    assert_eq!((settled(&fixture), on_disk(&fixture)), (vec![], vec![]));
+}
+
+#[test]
+fn records_that_the_leader_has_compacted_away_are_not_lost_unless_it_had_gaps() {
+    for (has_gaps, lost) in [(false, vec![]), (true, vec![1, 2, 3])] {
+        let fixture = started();
+        let topic = ConfigResource::Topic("shared".into());
+        apply(&fixture, vec![SetConfig::new(&topic, "cleanup.policy", Some("compact".to_owned())).into()]);
+        let fixture = restart_with_hole(fixture, 1);
+        elect_leader(&fixture, 3);
+        assert_eq!(
+            respond(&fixture, LeaderResponse { records: records(4..6), ..empty_response(0, 1, 6) }),
+            0
+        );
+        assert_eq!(on_disk(&fixture).len(), 6);
+        let first = as_stored(batch("value"), 0, 1);
+        respond(&fixture, LeaderResponse { records: first, has_gaps, ..empty_response(0, 0, 6) });
+        assert_eq!(
+            respond(&fixture, LeaderResponse { records: records(4..6), ..empty_response(0, 1, 6) }),
+            6
+        );
+        assert_eq!(settled(&fixture), lost);
+    }
+}

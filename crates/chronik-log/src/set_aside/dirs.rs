@@ -1,0 +1,175 @@
+//! Partition directories that have no log: stray ones, and those that could not be recovered.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use chronik_disk::{DirEntry, DiskFile, OpenMode};
+use chronik_protocol::records::BatchHeader;
+use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+
+use super::{Evidence, SetAside, SetAsideFile};
+use crate::dir::LogDir;
+use crate::scan::{BatchWalker, ScanError};
+use crate::{LogError, LogManager, names, partition_metadata};
+
+/// In a stray directory: shows that its segments were set aside, so that discarded records do not return.
+const EXAMINED: &str = "set-aside";
+
+/// A directory with records that belongs to no replica. Only an operator deletes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StrayDir {
+    /// The directory.
+    pub path: PathBuf,
+    /// The partition in its name.
+    pub partition: TopicPartition,
+    /// The size of its segments.
+    pub size_bytes: u64,
+}
+
+impl SetAside {
+    pub(crate) fn add_stray(&self, path: PathBuf) {
+        self.strays.lock().insert(path, false);
+    }
+}
+
+/// The partition that a stray directory is named after. A very long topic name has displaced the index.
+fn partition_of(path: &Path) -> Option<TopicPartition> {
+    let (name, _) = path.file_name()?.to_str()?.rsplit_once('.')?;
+    Some(names::parse_partition_dir(name).unwrap_or_else(|| TopicPartition::new(name, -1)))
+}
+
+/// The base offset of a segment that has records.
+fn segment_of(entry: &DirEntry) -> Option<i64> {
+    let (base_offset, extension) = names::parse_file(&entry.name)?;
+    (extension == names::LOG && 0 < entry.len_bytes).then_some(base_offset)
+}
+
+impl LogManager {
+    /// Whether [`stray_dirs`](Self::stray_dirs) may find any. Does no IO.
+    pub fn may_have_stray_dirs(&self) -> bool {
+        let has_renamed = !self.shared.set_aside.strays.lock().is_empty();
+        has_renamed || self.logs().iter().any(|log| log.is_unclaimed())
+    }
+
+    /// The stray directories that have records, and the logs of unknown topics. Reads the disk.
+    pub fn stray_dirs(&self) -> Vec<StrayDir> {
+        let paths: Vec<_> = self.shared.set_aside.strays.lock().keys().cloned().collect();
+        let renamed = paths.into_iter().filter_map(|path| {
+            let entries = self.disk.read_dir(&path).ok()?;
+            let sizes = entries.iter().filter(|it| segment_of(it).is_some()).map(|it| it.len_bytes);
+            Some(StrayDir {
+                partition: partition_of(&path)?,
+                size_bytes: sizes.fold(0, u64::saturating_add),
+                path,
+            })
+        });
+        let logs = self.logs().into_iter();
+        let unclaimed = logs
+            .filter(|log| log.is_unclaimed() && self.disk.exists(&log.path()).unwrap_or(true))
+            .map(|log| StrayDir {
+                path: log.path(),
+                partition: log.partition.clone(),
+                size_bytes: log.size_bytes(),
+            });
+        renamed.chain(unclaimed).filter(|dir| 0 < dir.size_bytes).collect()
+    }
+
+    /// Sets the segments of each new stray directory aside as well, so that their lost records are found. `accepts` gets
+    /// its partition and topic id, if it has one, and returns the topic id to use.
+    pub fn examine_stray_dirs(&self, accepts: impl Fn(&TopicPartition, Option<TopicId>) -> Option<TopicId>) {
+        let strays = self.shared.set_aside.strays.lock().clone();
+        for (path, _) in strays.into_iter().filter(|(_, is_examined)| !is_examined) {
+            let (marker, stored) =
+                (path.join(EXAMINED), self.disk.read_file(&path.join(names::PARTITION_METADATA)));
+            let stored = stored.ok().as_deref().and_then(partition_metadata::parse);
+            if let Some(name) = partition_of(&path).filter(|_| !self.disk.exists(&marker).unwrap_or(false))
+                && let Some(topic_id) = accepts(&name, stored)
+                && let Err(error) =
+                    self.set_dir_aside(&path, (topic_id, name.partition), LeaderEpoch::NONE).and_then(|()| {
+                        self.disk
+                            .replace_file(&marker, &[])
+                            .map_err(|source| LogError::io("write", &marker, source))
+                    })
+            {
+                tracing::warn!(
+                    "Cannot search a stray directory for lost records; will retry at the next start: {error}"
+                );
+            }
+            self.shared.set_aside.strays.lock().insert(path, true);
+        }
+    }
+
+    /// Durably sets the segments of a replica aside that has no usable log, because it is about to be deleted.
+    pub fn set_unopened_aside(
+        &self,
+        name: &TopicPartition,
+        topic_id: TopicId,
+        matched_in: LeaderEpoch,
+    ) -> Result<(), LogError> {
+        let path = self
+            .get(name)
+            .map(|log| log.path())
+            .or_else(|| Some(self.dir_of_failed(name)?.partition_path(name)));
+        path.map_or(Ok(()), |path| self.set_dir_aside(&path, (topic_id, name.partition), matched_in))
+    }
+
+    fn set_dir_aside(
+        &self,
+        path: &Path,
+        (topic_id, partition): (TopicId, PartitionIndex),
+        matched_in: LeaderEpoch,
+    ) -> Result<(), LogError> {
+        let dir: &LogDir = self.online_dir(path.parent().unwrap_or(path))?;
+        let failed = |source| LogError::io("set aside the records of", path, source);
+        let mut segments = Vec::new();
+        for entry in self.disk.read_dir(path).map_err(failed)? {
+            let Some(base_offset) = segment_of(&entry) else { continue };
+            let source = path.join(&entry.name);
+            let contents = dir.open(&source, OpenMode::ReadWrite).map_err(failed)?;
+            contents.sync_data().map_err(|error| dir.sync_failed(&source, error))?;
+            let last = last_batch(&*contents, entry.len_bytes).map_err(failed)?;
+            segments.extend(last.map(|last| (source, entry.len_bytes, base_offset, last)));
+        }
+        let matched_in =
+            segments.iter().map(|(.., last)| last.partition_leader_epoch).fold(matched_in, Ord::max);
+        let _changing = self.shared.set_aside.changing.lock();
+        for (source, size_bytes, base_offset, last) in segments {
+            let file = SetAsideFile {
+                log_dir: dir.path.clone(),
+                topic_id,
+                partition,
+                offsets: Offset(base_offset)
+                    ..Offset(last.last_offset().map_or(0, Offset::get).saturating_add(1)),
+                leader_epoch: last.partition_leader_epoch,
+                size_bytes,
+                is_pending: true,
+                evidence: Some(Evidence { committed_end: Offset::ZERO, matched_in }),
+            };
+            if !file.offsets.is_empty() {
+                dir.link_set_aside(&source, file)?;
+            }
+        }
+        dir.sync_entries()?;
+        self.shared.wake_dir_listener();
+        Ok(())
+    }
+}
+
+/// The last batch of a segment whose header is readable.
+fn last_batch(contents: &dyn DiskFile, size_bytes: u64) -> io::Result<Option<BatchHeader>> {
+    let (mut walker, mut last) = (BatchWalker::headers(contents, 0, size_bytes), None);
+    loop {
+        match walker.next_header() {
+            Ok(Some(found)) => last = Some(found.header),
+            Ok(None) => return Ok(last),
+            Err(ScanError::Io(error)) => return Err(error),
+            Err(ScanError::Batch { position, .. }) => {
+                let follows = |it: &BatchHeader| {
+                    last.and_then(|last: BatchHeader| last.last_offset()) < Some(it.base_offset)
+                };
+                let next = walker.search_after(position, follows)?;
+                walker.seek(next.map_or(size_bytes, |it| it.position));
+            }
+        }
+    }
+}
