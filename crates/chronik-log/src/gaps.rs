@@ -128,6 +128,12 @@ impl Log {
         self.lost_offset_count.fetch_max(count, Ordering::Relaxed) < count
     }
 
+    /// Reports the loss of one more offset.
+    pub fn count_lost_offset(&self) {
+        self.lost_offset_count.fetch_add(1, Ordering::Relaxed);
+        self.dir.shared.record_loss(&self.partition);
+    }
+
     /// Guards the gaps of a new leader. A log that has lost its first segments gets its former log start offset back,
     /// because followers and the bucket would otherwise delete those records too. Records below `deleted_below` are
     /// known to be deleted.

@@ -31,6 +31,13 @@ impl Partition {
         previous.map_or(Offset::ZERO, |previous| previous.end_offset)
     }
 
+    /// Whether a recovery may have lost the marker of the open transaction that begins at `first_offset`.
+    pub(crate) fn may_have_lost_marker(&self, first_offset: Offset) -> bool {
+        let image = self.services.metadata.image();
+        let recovery_epoch = self.state_in(&image).and_then(|state| state.recovery_epoch);
+        recovery_epoch.is_some_and(|epoch| first_offset < self.start_of_epoch(epoch))
+    }
+
     /// Returns the abort for a hanging transaction. The log accepts it only while the transaction is still marked as
     /// suspect.
     pub(crate) fn abort_of_hanging(&self, producer_id: ProducerId) -> Option<TransactionEnd> {

@@ -187,3 +187,31 @@ fn an_ordinary_failover_keeps_the_producer_id() {
     renew_epoch(&fixture, STATE);
     assert_eq!(begin(&fixture), (id, epoch + 1));
 }
+
+/// Its other records and its marker may be set aside, or lost with their replica.
+#[test]
+fn the_abort_of_a_transaction_whose_marker_a_recovery_may_have_lost_is_reported() {
+    for is_partition_recovered in [false, true] {
+        let [_, _, fixture] = nodes();
+        let fixture = if is_partition_recovered {
+            start_and_commit(&fixture);
+            let partition = fixture.partition("a", 0);
+            partition.log().truncate_to(fixture.clock.now(), Offset(1)).unwrap();
+            partition.set_follower_high_watermark(Offset(1));
+            let elect = |leader| SetPartitionLeader {
+                unclean: true,
+                ..SetPartitionLeader::new(TopicId(8), INDEX, leader)
+            };
+            let isr = UpdateIsr::new(TopicId(8), INDEX, &[NodeId(2)], None);
+            apply(&fixture, vec![elect(None).into(), isr.into(), elect(Some(NODE)).into()]);
+            fixture
+        } else {
+            start_and_write(&fixture);
+            lose_state_from(fixture, 1)
+        };
+        assert!(!is_stable(&fixture));
+        (0..20).for_each(|_| fixture.advance(60_000));
+        assert!(is_stable(&fixture));
+        assert_eq!(0 < fixture.partition("a", 0).log().lost_offset_count(), is_partition_recovered);
+    }
+}

@@ -9,6 +9,8 @@
 //! that has just restarted may not know yet which transactions it coordinates, and one of them may be an acknowledged
 //! commit.
 //!
+//! If an election has possibly lost the marker, the transaction may have been committed. Its abort then counts as a loss.
+//!
 //! A coordinator that has lost records may have forgotten any open transaction. For the length of that timeout after
 //! such a loss, the leader therefore queries the coordinators for all of them.
 
@@ -16,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::TRANSACTIONS_TOPIC;
-use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
+use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::partition::{Check, Partition};
@@ -172,8 +174,21 @@ fn abort(
     );
     if let Some(end) = partition.abort_of_hanging(producer_id) {
         let epoch = Some(partition.leader_epoch());
+        let (aborted, may_be_committed) =
+            (Arc::clone(partition), partition.may_have_lost_marker(first_offset));
         // If the abort fails, the next check retries it.
-        receiver.end(now, &partition.topic, partition.index.get(), epoch, end, Box::new(|_, _| ()));
+        let done = move |_, error: ErrorCode| {
+            if may_be_committed && error.is_none() {
+                aborted.log().count_lost_offset();
+                tracing::error!(
+                    "{}-{} may have lost the commit marker of producer {producer_id}, whose records from offset \
+                     {first_offset} on are now aborted. Read them with the isolation level read_uncommitted",
+                    aborted.topic,
+                    aborted.index,
+                );
+            }
+        };
+        receiver.end(now, &partition.topic, partition.index.get(), epoch, end, Box::new(done));
     }
 }
 
