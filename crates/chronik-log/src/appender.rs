@@ -396,7 +396,7 @@ impl<'a> Appending<'a> {
         if check_sequence
             && matches!(prepared, Ok(Prepared::Update(_)) | Err(AppendError::OutOfOrderSequence { .. }))
         {
-            self.check_not_ahead(&header)?;
+            self.check_not_ahead(&header, leader_epoch)?;
         }
         let entry = match prepared? {
             Prepared::Stateless => None,
@@ -447,23 +447,48 @@ impl<'a> Appending<'a> {
 
     /// Shortly after an election or an interruption, returns a retriable error for a batch that may have overtaken
     /// earlier ones.
-    fn check_not_ahead(&self, header: &BatchHeader) -> Result<(), AppendError> {
+    fn check_not_ahead(
+        &mut self,
+        header: &BatchHeader,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), AppendError> {
+        let (producer_id, sequence) = (header.producer_id, header.base_sequence);
         let (elected, interrupted_ms) =
             (self.writer.elected, self.log.interrupted_ms.load(Ordering::Acquire));
         let latest = elected.max((0 < interrupted_ms).then_some(MonotonicMs(interrupted_ms)));
-        let Some(gap) = latest.and_then(|_| self.writer.producers.gap_before(header)) else { return Ok(()) };
+        let Some(gap) = latest.and_then(|_| self.writer.producers.gap_before(header)) else {
+            self.writer.recovery.iter_mut().for_each(|recovery| recovery.forget(producer_id));
+            return Ok(());
+        };
         let (last_sequence, since, wait_ms_max) = match gap {
-            Gap::After(last_sequence) => (last_sequence, latest, EARLIER_BATCHES_MS_MAX),
+            Gap::After { last_sequence, .. } => (last_sequence, latest, EARLIER_BATCHES_MS_MAX),
             Gap::Unknown if self.log.log_start_offset() == Offset::ZERO => {
                 (-1, elected, EARLIER_BATCHES_MS_MAX)
             }
             Gap::Unknown => (-1, elected, FIRST_BATCHES_MS_MAX),
         };
-        if since.is_none_or(|since| wait_ms_max <= self.now.monotonic.since_ms(since)) {
+        if since.is_none_or(|since| wait_ms_max <= self.now.monotonic.since_ms(since))
+            || self.is_gap_lost(header, gap, leader_epoch)
+        {
             return Ok(());
         }
-        let (producer_id, sequence) = (header.producer_id, header.base_sequence);
         Err(AppendError::SequenceAhead { producer_id, sequence, last_sequence })
+    }
+
+    /// Whether a recovery may have lost the batches of a gap, and their producer will not send them again.
+    fn is_gap_lost(&mut self, header: &BatchHeader, gap: Gap, leader_epoch: LeaderEpoch) -> bool {
+        let (log, Some(recovery)) = (self.log, &mut self.writer.recovery) else { return false };
+        let is_explained = match gap {
+            Gap::After { last_offset, .. } => {
+                recovery.epoch == leader_epoch
+                    || last_offset.is_some_and(|last| log.epoch_before(last.next()) < Some(recovery.epoch))
+            }
+            // The state of a producer whose batches are evicted may still be on its way from the bucket.
+            Gap::Unknown => {
+                recovery.epoch == leader_epoch && log.log_start_offset() <= log.retained_start_offset()
+            }
+        };
+        is_explained && recovery.is_gap_final(header)
     }
 
     fn duplicate_of(&self, earlier: BatchMetadata) -> Appended {

@@ -36,7 +36,7 @@ use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
 use crate::missing_files::WritePosition;
 use crate::open_transactions::{EndedTransaction, UnstableTransactions};
-use crate::producer_state::ProducerState;
+use crate::producer_state::{LostBatches, ProducerState};
 use crate::scrub::CorruptTail;
 use crate::segment::Segment;
 use crate::tail_ring::TailRing;
@@ -145,6 +145,8 @@ pub(crate) struct Writer {
     pub(crate) recent_writes: Option<(WritePosition, WritePosition)>,
     /// See [`Log::record_election`].
     pub(crate) elected: Option<MonotonicMs>,
+    /// See [`Log::record_recovery`].
+    pub(crate) recovery: Option<LostBatches>,
 }
 
 /// The state that readers access.
@@ -627,6 +629,12 @@ impl Log {
     /// that leader (ADR 14).
     pub fn record_election(&self, now: Now) {
         self.writer.lock().elected = Some(now.monotonic);
+    }
+
+    /// Gives a new leader the last leader epoch that may have begun without acknowledged batches. Their producers must not
+    /// wait for them (ADR 14).
+    pub fn record_recovery(&self, epoch: LeaderEpoch) {
+        self.writer.lock().recovery = Some(LostBatches::new(epoch));
     }
 
     /// Records that this leader fails batches for now, including appended ones. Later batches may overtake their retries,

@@ -5,6 +5,7 @@ mod entry;
 mod foreign;
 mod idle;
 pub(crate) mod limits;
+mod lost_batches;
 mod snapshot;
 mod validation;
 
@@ -21,6 +22,7 @@ use crate::txn_index::AbortedTransaction;
 
 pub use entry::ProducerSummary;
 pub(crate) use entry::{BatchMetadata, ProducerEntry};
+pub(crate) use lost_batches::LostBatches;
 pub(crate) use snapshot::Encoding;
 pub use validation::is_sequence_ahead;
 pub(crate) use validation::{Gap, Prepared};

@@ -218,6 +218,9 @@ impl Partition {
         if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
             self.log.record_election(now);
         }
+        if let Some(epoch) = state.recovery_epoch {
+            self.log.record_recovery(epoch);
+        }
         let end = self.log.log_end_offset();
         let mut leader = Leader::new(
             now.monotonic,

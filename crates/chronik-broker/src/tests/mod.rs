@@ -47,6 +47,7 @@ mod limits;
 mod links;
 mod list_offsets;
 mod log_dirs;
+mod lost_batches;
 mod lost_brokers;
 mod lost_transaction_state;
 mod manual_pool;

@@ -14,7 +14,7 @@
 //! | same epoch | last sequence `s` | sequence must be `s + 1`, or 0 after 2147483647 |
 
 use chronik_protocol::records::{BatchHeader, EndTxnMarker, TimestampType};
-use chronik_types::{LeaderEpoch, ProducerEpoch};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch};
 
 use super::{BatchMetadata, ProducerEntry, ProducerState};
 use crate::AppendError;
@@ -47,8 +47,8 @@ pub(crate) enum Prepared {
 /// The producer state before a batch that leaves a sequence gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gap {
-    /// The producer's last sequence number.
-    After(i32),
+    /// The producer's last sequence number, and the offset of its last batch or marker, if that is known.
+    After { last_sequence: i32, last_offset: Option<Offset> },
     /// The producer is unknown: its batches were deleted or have not arrived yet.
     Unknown,
 }
@@ -167,7 +167,8 @@ impl ProducerState {
         } else {
             current.producer_epoch < header.producer_epoch.get() && sequence != 0
         };
-        has_gap.then_some(Gap::After(last_sequence))
+        let last_offset = current.batches().last().map(|last| last.last_offset).max(current.marker_offset);
+        has_gap.then_some(Gap::After { last_sequence, last_offset: last_offset.map(Offset) })
     }
 }
 
