@@ -78,19 +78,17 @@ pub(super) fn plan_start(
     (head, settings, backlog): (&RemoteHead, &RemoteSettings, &Backlog),
     is_retention_due: bool,
 ) -> Option<StartChange> {
+    let is_tiered = settings.is_tiered && !head.is_untiering;
     let propose = |start_offset| {
-        Some(StartChange::Propose(Box::new(
-            set_start(partition, epoch, start_offset, settings.is_tiered).into(),
-        )))
+        Some(StartChange::Propose(Box::new(set_start(partition, epoch, start_offset, is_tiered).into())))
     };
     let local_start = partition.log().log_start_offset().get();
     // Metadata that was rolled back may not know that the partition is tiered.
     let is_claimed = image.remote_state().is_some_and(|state| !state.is_rolled_back);
-    if head.is_tiered && !settings.is_tiered {
+    if head.is_untiering || head.is_tiered && !is_tiered {
         // Otherwise the election of a replica that has evicted more would delete records later.
         return propose(partition.common_start_offset().get());
-    } else if head.is_tiered != settings.is_tiered
-        || is_claimed && !head.is_tiered && head.start_offset < local_start
+    } else if head.is_tiered != is_tiered || is_claimed && !head.is_tiered && head.start_offset < local_start
     {
         return propose(local_start);
     } else if is_claimed && head.contents.is_some() && !settings.keeps_objects() {
@@ -167,7 +165,8 @@ impl Remote {
                 last_retention_ms: all.retention_ms,
                 max_timestamp: all.max_timestamp,
             });
-        if size != Some(contents.size) && is_tiered == self.head(key).is_tiered {
+        let current = self.head(key);
+        if size != Some(contents.size) && is_tiered == current.is_tiered && !current.is_untiering {
             let command = set_start(&partition, epoch, start_offset, is_tiered);
             self.cluster
                 .propose(vec![SetLogStart { size, size_version: head.version, ..command }.into()])

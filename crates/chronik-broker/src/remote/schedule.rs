@@ -339,7 +339,7 @@ impl Visit<'_> {
             return;
         };
         let settings = self.remote.settings(self.image, &self.partition.topic);
-        if !settings.keeps_objects() && head.contents.is_none() && !head.is_tiered {
+        if !settings.keeps_objects() && head.contents.is_none() && !head.is_tiered && !head.is_untiering {
             self.tracked.pending = None;
             return;
         }

@@ -1,4 +1,4 @@
-//! Config records for topics, brokers and other resources. The state machine does not interpret the values.
+//! Config records for topics, brokers and other resources. The state machine does not validate the values.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,6 +8,7 @@ use chronik_types::NodeId;
 use prost::Message;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
+use super::remote_head::TIERING_CONFIG;
 use super::schema_topic::SCHEMA_TOPIC_MARKS;
 use super::{Record, Section};
 use crate::apply::{CommandOutput, Draft};
@@ -128,6 +129,11 @@ impl Record for SetConfig {
             });
         }
         draft.next.sections.configs.set(&resource, &self.key, self.value.as_ref());
+        if let ConfigResource::Topic(name) = &resource
+            && self.key == TIERING_CONFIG
+        {
+            draft.follow_tiering(name);
+        }
         draft.touched.configs.insert(resource);
         Ok(CommandOutput::Done)
     }

@@ -21,6 +21,9 @@ use crate::image::MetadataImage;
 /// starts.
 pub const EPOCHS_MAX: usize = 32;
 
+/// The topic config that turns tiering on.
+pub(super) const TIERING_CONFIG: &str = "remote.storage.enable";
+
 /// Identifies a partition independently of its topic's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionKey {
@@ -147,6 +150,10 @@ pub struct RemoteHead {
     /// The version at which `contents` was last removed. Checkpoints of earlier versions cover nothing.
     #[prost(uint64, tag = "7")]
     pub cleared_version: u64,
+    /// Whether tiering has ended, and no leader has raised `start_offset` past the evicted records yet. They count as
+    /// deleted, and tiering cannot begin again until then.
+    #[prost(bool, tag = "8")]
+    pub is_untiering: bool,
 }
 
 impl RemoteHead {
@@ -191,11 +198,23 @@ impl Draft<'_> {
     fn has_other_tiering(&self, key: PartitionKey, is_tiered: bool) -> bool {
         let topic =
             self.base.topic_by_id(key.topic_id).filter(|_| GUARANTEE_FORMAT <= self.base.format_version());
-        topic.is_some_and(|topic| {
-            let value =
-                self.next.config(&ConfigResource::Topic(Arc::clone(&topic.name)), "remote.storage.enable");
-            (value.map(str::trim) == Some("true")) != is_tiered
-        })
+        topic.is_some_and(|topic| self.is_tiered(&topic.name) != is_tiered)
+    }
+
+    fn is_tiered(&self, topic: &Arc<str>) -> bool {
+        self.next.config(&ConfigResource::Topic(Arc::clone(topic)), TIERING_CONFIG).map(str::trim)
+            == Some("true")
+    }
+
+    /// Ends the tiering of a topic's heads if its config is off, so that a later config cannot undo the deletion.
+    pub(super) fn follow_tiering(&mut self, topic: &Arc<str>) {
+        let is_off = GUARANTEE_FORMAT <= self.base.format_version() && !self.is_tiered(topic);
+        let Some(topic_id) = self.topic_id_of(topic).filter(|_| is_off) else { return };
+        let heads = self.next.sections.remote.heads.get(&topic_id).cloned().unwrap_or_default();
+        for (&index, head) in heads.iter().filter(|(_, head)| head.is_tiered) {
+            let head = RemoteHead { is_tiered: false, is_untiering: true, ..RemoteHead::clone(head) };
+            self.put_head(PartitionKey { topic_id, index }, head);
+        }
     }
 
     fn head_of(&self, key: PartitionKey) -> RemoteHead {
@@ -262,7 +281,8 @@ pub struct SetLogStart {
     /// The log start offset is at least this.
     #[prost(int64, tag = "3")]
     pub start_offset: i64,
-    /// See [`RemoteHead::is_tiered`]. It is ignored if the topic's config differs.
+    /// See [`RemoteHead::is_tiered`]. It is ignored if the topic's config differs. Only `false` ends
+    /// [`RemoteHead::is_untiering`].
     #[prost(bool, tag = "4")]
     pub is_tiered: bool,
     /// The new totals, if the proposer has read the manifest.
@@ -282,7 +302,9 @@ impl Record for SetLogStart {
         let mut head = draft.head_of(key);
         let is_raised = head.start_offset < self.start_offset;
         head.start_offset = head.start_offset.max(self.start_offset);
-        if !draft.has_other_tiering(key, self.is_tiered) {
+        if head.is_untiering {
+            head.is_untiering = self.is_tiered;
+        } else if !draft.has_other_tiering(key, self.is_tiered) {
             head.is_tiered = self.is_tiered;
         }
         if is_raised && head.end_offset() <= head.start_offset {

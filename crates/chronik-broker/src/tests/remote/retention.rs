@@ -117,3 +117,21 @@ fn turning_tiering_off_moves_the_start_to_the_local_start() {
     setup.pass(EVICTION_MS);
     assert_eq!((setup.head().start_offset, setup.local_offsets()), (8, 8..10));
 }
+
+#[test]
+fn turning_tiering_off_deletes_the_evicted_records_even_if_it_is_on_again_before_the_leader_acts() {
+    let setup = evicted();
+    setup.append(2);
+    let leader = setup.fixture.partition(TOPIC, 0);
+    let (partition, leader_epoch) = (leader.key().into(), leader.leader_epoch().get());
+    for value in ["false", "true"] {
+        set_config(&setup, "remote.storage.enable", value);
+        assert_eq!(setup.list_offset(-2), Ok((8, 0)), "{value}");
+    }
+    let delayed = SetLogStart { partition, leader_epoch, is_tiered: true, ..SetLogStart::default() };
+    apply(&setup.fixture, vec![delayed.into()]);
+    assert_eq!(code(setup.fetch(7).error_code), ErrorCode::OffsetOutOfRange);
+    setup.pass(EVICTION_MS);
+    assert_eq!((setup.head().start_offset, setup.local_offsets()), (8, 10..10));
+    assert_eq!(setup.consume(8), [8, 9]);
+}
