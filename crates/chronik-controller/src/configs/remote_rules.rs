@@ -2,9 +2,10 @@
 //! 4.4's `LogConfig`.
 
 use chronik_metadata::{
-    CONSISTENT_RESTORE_FORMAT, ConfigResource, FINALIZE_ADVICE, MetadataImage, REMOTE_FORMAT,
+    CONSISTENT_RESTORE_FORMAT, ConfigResource, FINALIZE_ADVICE, MetadataImage, PartitionKey, REMOTE_FORMAT,
     REMOTE_TRUST_FORMAT,
 };
+use chronik_types::NodeId;
 
 use super::topic::number;
 use super::{BrokerValues, TopicOverrides, UPLOAD_FIRST};
@@ -93,9 +94,10 @@ pub(crate) fn check_remote_constraints(
         }
     }
     if !flag(ENABLE) {
-        if current.is_some_and(|current| number(ENABLE, current, broker))
-            && !flag("remote.log.delete.on.disable")
-        {
+        if !current.is_some_and(|current| number(ENABLE, current, broker)) {
+            return Ok(());
+        }
+        if !flag("remote.log.delete.on.disable") {
             return Err("It is invalid to disable remote storage without deleting remote data. If you want to keep the \
                         remote data and turn to read only, please set \
                         `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable remote storage \
@@ -103,7 +105,7 @@ pub(crate) fn check_remote_constraints(
                         `remote.storage.enable=false,remote.log.delete.on.disable=true`."
                 .to_owned());
         }
-        return Ok(());
+        return check_replicas_online(image, topic);
     }
     let is_new = is_changed(ENABLE);
     if is_new {
@@ -139,6 +141,24 @@ pub(crate) fn check_remote_constraints(
         .try_for_each(Limits::check_copy_lag)?;
     if flag(COPY_DISABLE) {
         changed(RETENTIONS, is_new || is_changed(COPY_DISABLE)).try_for_each(Limits::check_copy_disabled)?;
+    }
+    Ok(())
+}
+
+/// Checks that the leaders can learn what each replica has evicted. Otherwise a later election would delete more records.
+fn check_replicas_online(image: &MetadataImage, name: &str) -> Result<(), String> {
+    let Some(topic) = image.topic(name) else { return Ok(()) };
+    for (index, partition) in topic.partitions() {
+        let head = image.remote_head(PartitionKey { topic_id: topic.id, index });
+        let is_offline = |node: &&NodeId| image.broker(**node).is_none_or(|broker| broker.fenced);
+        if head.is_some_and(|head| head.is_tiered && head.start_offset < head.checkpointed_end_offset)
+            && let Some(node) = partition.replicas.iter().find(is_offline)
+        {
+            return Err(format!(
+                "Cannot turn tiering off: the replica of {name}-{index} on node {node} is offline, and may have evicted \
+                 records that the others still have. Start that node, or reassign its replicas."
+            ));
+        }
     }
     Ok(())
 }

@@ -1,7 +1,10 @@
 //! Tests of the remote storage configs, through the planning of config changes.
 
-use chronik_metadata::{Command, CommandBatch, CreateTopic, FORMAT_VERSION_MAX, SetConfig, SetFormatVersion};
-use chronik_types::{ErrorCode, LogIndex, NodeId, Term, TopicId};
+use chronik_metadata::{
+    AssignPartition, Command, CommandBatch, CreateTopic, Endpoint, FORMAT_VERSION_MAX, PartitionKey,
+    RegisterBroker, RemoteHead, RestoreHead, SetConfig, SetFormatVersion, UnfenceBroker,
+};
+use chronik_types::{ErrorCode, LogIndex, NodeId, PartitionIndex, Term, TopicId};
 
 use super::*;
 use crate::api_error::ApiError;
@@ -150,6 +153,35 @@ fn turning_tiering_off_needs_consent_in_both_apis() {
             cluster.alter("t", &request(&format!("{way} remote.log.delete.on.disable=true"))).unwrap();
             cluster.alter("t", &change("remote.log.delete.on.disable cleanup.policy=compact")).unwrap();
         }
+    }
+}
+
+#[test]
+fn tiering_stays_on_while_an_offline_replica_may_have_evicted_records() {
+    for (checkpointed_end_offset, is_online, is_refused) in
+        [(9, false, true), (5, false, false), (9, true, false)]
+    {
+        let (mut cluster, node) = (Cluster::with_bucket(), NodeId(2));
+        cluster.tier("").unwrap();
+        let key = PartitionKey { topic_id: TopicId(7), index: PartitionIndex(0) };
+        let head =
+            RemoteHead { is_tiered: true, start_offset: 5, checkpointed_end_offset, ..Default::default() };
+        cluster.apply(vec![
+            RegisterBroker::new(
+                node,
+                1,
+                vec![Endpoint { host: "h".to_owned(), port: 1, ..Endpoint::default() }],
+            )
+            .into(),
+            AssignPartition::new(key.topic_id, key.index, &[node]).into(),
+            RestoreHead { partition: key.into(), head }.into(),
+        ]);
+        if is_online {
+            cluster.apply(vec![UnfenceBroker::new(node, None).into()]);
+        }
+        let result =
+            cluster.alter("t", &change("remote.storage.enable=false remote.log.delete.on.disable=true"));
+        assert_eq!(result.map_err(|it| it.contains("t-0 on node 2")).err(), is_refused.then_some(true));
     }
 }
 
