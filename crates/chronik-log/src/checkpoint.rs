@@ -15,6 +15,7 @@ pub(crate) mod pacing;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 use chronik_disk::{Disk, OpenMode, SpaceReservation, overwrite};
 use chronik_types::{Offset, TopicId, TopicPartition};
@@ -52,6 +53,8 @@ const WITH_PRODUCERS: u8 = 2;
 /// A flag that is added if transaction state follows: the transactions whose markers may be uncommitted, and the number
 /// of transaction index entries of each segment. Earlier versions can read checkpoints without this flag.
 const WITH_TRANSACTIONS: u8 = 4;
+/// A flag that is added if each of those numbers is followed by the checksum of the entries. 0.6.0 cannot read it.
+const WITH_ABORT_CHECKSUMS: u8 = 8;
 
 /// One partition in a checkpoint.
 #[derive(Clone, Debug)]
@@ -117,7 +120,15 @@ impl CheckpointWriter {
             earlier.recovery_point,
         ];
         let PartitionCheckpoint { partition, topic_id, segments, epochs, producers, .. } = earlier;
-        put_partition(&mut self.out, partition, *topic_id, offsets, segments, epochs, producers.as_ref());
+        put_partition(
+            &mut self.out,
+            partition,
+            *topic_id,
+            offsets,
+            (segments, false),
+            epochs,
+            producers.as_ref(),
+        );
         self.count += 1;
     }
 
@@ -144,7 +155,7 @@ fn put_log(
         &log.partition,
         log.topic_id(),
         offsets.map(Offset::get),
-        segments,
+        (segments, log.dir.shared.stores_abort_checksums.load(Ordering::Acquire)),
         epochs,
         Some(producers),
     );
@@ -155,7 +166,7 @@ fn put_partition(
     partition: &TopicPartition,
     topic_id: TopicId,
     offsets: [i64; 4],
-    segments: &[Segment],
+    (segments, stores_checksums): (&[Segment], bool),
     epochs: &EpochCache,
     producers: Option<&ProducerState>,
 ) {
@@ -182,7 +193,8 @@ fn put_partition(
     let has_ended = producers.is_some_and(|producers| !producers.ended().is_empty());
     let has_aborts = segments.iter().any(|segment| segment.txn_index.on_disk_count() > 0);
     let transactions = if has_ended || has_aborts { WITH_TRANSACTIONS } else { 0 };
-    out.push(transactions | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
+    let checksums = if has_aborts && stores_checksums { WITH_ABORT_CHECKSUMS } else { 0 };
+    out.push(transactions | checksums | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
     if let Some(producers) = producers {
         producers.encode(out);
     }
@@ -190,6 +202,9 @@ fn put_partition(
         producers.map_or(&EndedTransactions::default(), ProducerState::ended).encode(out);
         for segment in segments {
             put_u32(out, segment.txn_index.on_disk_count());
+            if checksums != 0 {
+                put_u32(out, segment.txn_index.checksum());
+            }
         }
     }
 }
@@ -252,7 +267,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
         epochs.push(EpochEntry { epoch: reader.read_i32()?, start_offset: reader.read_i64()? });
     }
     let kind = *reader.read_bytes(1)?.first()?;
-    let mut producers = match kind & !WITH_TRANSACTIONS {
+    let mut producers = match kind & !(WITH_TRANSACTIONS | WITH_ABORT_CHECKSUMS) {
         WITHOUT_PRODUCERS => None,
         WITH_PRODUCERS => Some(ProducerState::decode(reader, Encoding::Full)?),
         _ => Some(ProducerState::decode(reader, Encoding::BatchesOnly)?),
@@ -263,7 +278,9 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
             producers.set_ended(ended);
         }
         for segment in &mut segments {
-            segment.txn_index = Index::on_disk(reader.read_u32()?, None);
+            let count = reader.read_u32()?;
+            let checksum = if kind & WITH_ABORT_CHECKSUMS == 0 { None } else { Some(reader.read_u32()?) };
+            segment.txn_index = Index::listed(count, checksum);
         }
     }
     Some(PartitionCheckpoint {

@@ -93,6 +93,8 @@ pub(crate) struct Index<E> {
     last_on_disk: Option<E>,
     /// Describes the entries in the file, if the index [has checksums](IndexEntry::HAS_CHECKSUMS).
     blocks: Vec<Block<E>>,
+    /// The [checksum](Self::checksum) that a checkpoint has for the file.
+    listed_checksum: Option<u32>,
 }
 
 /// Up to [`BLOCK_ENTRIES`] consecutive entries of a file.
@@ -104,7 +106,13 @@ pub(crate) struct Block<E> {
 
 impl<E> Default for Index<E> {
     fn default() -> Self {
-        Self { on_disk_count: 0, tail: Vec::new(), last_on_disk: None, blocks: Vec::new() }
+        Self {
+            on_disk_count: 0,
+            tail: Vec::new(),
+            last_on_disk: None,
+            blocks: Vec::new(),
+            listed_checksum: None,
+        }
     }
 }
 
@@ -123,6 +131,11 @@ impl<E: IndexEntry> Index<E> {
     /// An index whose entries are all in its file. It lacks checksums, so no [block](Self::read_block) can be read.
     pub(crate) fn on_disk(count: u32, last_on_disk: Option<E>) -> Self {
         Self { on_disk_count: count, last_on_disk, ..Self::default() }
+    }
+
+    /// An index as a checkpoint lists it.
+    pub(crate) fn listed(count: u32, checksum: Option<u32>) -> Self {
+        Self { on_disk_count: count, listed_checksum: checksum, ..Self::default() }
     }
 
     /// An index whose file has these entries.
@@ -186,6 +199,21 @@ impl<E: IndexEntry> Index<E> {
 
     pub(crate) fn blocks(&self) -> &[Block<E>] {
         &self.blocks
+    }
+
+    /// One checksum of all blocks.
+    pub(crate) fn checksum(&self) -> u32 {
+        self.blocks.iter().fold(0, |crc, block| chronik_types::crc32c_append(crc, &block.crc.to_be_bytes()))
+    }
+
+    pub(crate) fn has_listed_checksum(&self) -> bool {
+        self.listed_checksum.is_some()
+    }
+
+    /// Whether a file with these entries begins with as many as are listed, but with other ones.
+    pub(crate) fn differs_from(&self, entries: &[E]) -> bool {
+        let listed = self.listed_checksum.zip(entries.get(..self.on_disk_count as usize));
+        listed.is_some_and(|(checksum, entries)| Self::of_written(entries).checksum() != checksum)
     }
 
     /// Reads the entries of a block. Returns `None` if they are not the ones that were written.

@@ -108,6 +108,11 @@ impl LogManager {
         self.holds_deletions.load(Ordering::Acquire)
     }
 
+    /// Makes checkpoints include the checksums of transaction indexes. Call it once no node can return to 0.6.0.
+    pub fn store_abort_checksums(&self) {
+        self.shared.stores_abort_checksums.store(true, Ordering::Release);
+    }
+
     /// The partition's log, if there is one.
     pub fn get(&self, partition: &TopicPartition) -> Option<Arc<Log>> {
         self.logs.read().get(partition).cloned()

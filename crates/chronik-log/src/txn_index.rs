@@ -14,8 +14,9 @@
 //! An entry outlives a lost marker, because nothing else shows the transaction's outcome. It then belongs to the
 //! segment before the gap.
 //!
-//! The file has no checksum. Recovery validates its entries and their number, and from then on every read is verified
-//! against checksums in memory. An index that fails either check is rebuilt from the batches.
+//! The file has no checksum. Recovery validates its entries, and compares their number and checksum with the
+//! checkpoint's. From then on every read is verified against checksums in memory. An index that fails either check is
+//! rebuilt from the batches.
 
 use std::io;
 

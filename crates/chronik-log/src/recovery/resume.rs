@@ -79,7 +79,9 @@ impl Recovery<'_> {
         };
         let read = || self.read_ordered(known.base_offset, names::TXN_INDEX, follows);
         // A bit that flips during a read must not drop an aborted transaction.
-        let entries = Some(read()).filter(|entries| *entries == read()).unwrap_or_default();
+        let entries = Some(read())
+            .filter(|entries| *entries == read() && !known.txn_index.differs_from(entries))
+            .unwrap_or_default();
         let mut complete_below =
             entries.last().map_or(known.base_offset, |last| last.marker_offset.get().saturating_add(1));
         if known.txn_index.len() <= entries.len() {

@@ -1,6 +1,7 @@
 //! Validates and rebuilds the transaction indexes, which list each segment's aborted transactions.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use chronik_disk::OpenMode;
 
@@ -24,7 +25,11 @@ impl Recovery<'_> {
         end_offset: i64,
     ) -> Result<(), LogError> {
         let base_offset = segment.base_offset;
-        segment.txn_index = Index::default();
+        let listed = std::mem::take(&mut segment.txn_index);
+        if listed.has_listed_checksum() {
+            // The next checkpoint may be written before the metadata format is known.
+            self.dir.shared.stores_abort_checksums.store(true, Ordering::Release);
+        }
         if self.file_len(base_offset, names::TXN_INDEX).is_none() && known_count.unwrap_or(0) == 0 {
             return Ok(());
         }
@@ -33,7 +38,9 @@ impl Recovery<'_> {
         let (kept, later) =
             entries.split_at(entries.partition_point(|it| it.marker_offset.get() < end_offset));
         let kept_bytes = (kept.len() * AbortedTransaction::BYTES) as u64;
-        if known_count.map_or(len == 0 || kept_bytes < len, |count| kept.len() != count as usize) {
+        if known_count.map_or(len == 0 || kept_bytes < len, |count| kept.len() != count as usize)
+            || listed.differs_from(kept)
+        {
             self.warn(
                 base_offset,
                 names::TXN_INDEX,

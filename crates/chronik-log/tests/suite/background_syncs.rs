@@ -288,3 +288,17 @@ fn index_entries_that_are_missing_below_the_snapshot_are_rebuilt() {
         }
     }
 }
+
+#[test]
+fn a_changed_transaction_index_entry_below_the_snapshot_is_rebuilt() {
+    let config = LogConfig { index_interval_bytes: 150, ..LogConfig::default() };
+    let node = start(SimDisk::new(), &config, "boot-1", 0);
+    node.manager.store_abort_checksums();
+    write(&node.log(), 0, 600, 10).unwrap();
+    run(&node.manager, 0..70);
+    let disk = node.disk.durable_copy();
+    let index = disk.open(&segment(0, "txnindex"), OpenMode::ReadWrite).unwrap();
+    // The last byte of the first producer id.
+    index.write_all_at(&[7], 9).and_then(|()| index.sync_data()).unwrap();
+    assert_resuming_equals_rescanning(&disk, &config, "another producer");
+}

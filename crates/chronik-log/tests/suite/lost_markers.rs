@@ -221,11 +221,8 @@ fn a_damaged_transaction_index_is_rebuilt_and_never_read_as_complete() {
             for ((name, damage), event) in
                 damages.iter().flat_map(|it| ["", "K", "R"].map(|event| (it, event)))
             {
-                // No stored checksum reveals a plausible entry.
-                if *name == "another producer" && !event.is_empty() {
-                    continue;
-                }
                 let node = file_backed(small_segments());
+                node.manager.store_abort_checksums();
                 write(&node, script);
                 let node = run(node, "S");
                 let read = |node: &Node, base_offset| {
