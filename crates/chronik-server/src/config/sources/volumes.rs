@@ -115,6 +115,7 @@ pub(super) fn choose_data_dir(values: &mut Values, read: FileReader<'_>) {
 
     let is_kept = mount_of(dir).is_some_and(|it| !it.is_anonymous && !it.is_temporary);
     let risk = if is_kept { "" } else { ", and is lost when the container is removed" };
+    let warning_count = values.warnings().len();
     for mount in &mounts {
         let point = &mount.point;
         let is_expected = mount.is_anonymous && point == OWN_DATA_DIR || is_kept && mount.is_general();
@@ -124,6 +125,15 @@ pub(super) fn choose_data_dir(values: &mut Values, read: FileReader<'_>) {
                  the node, move the data there, and name the directory in KAFKA_LOG_DIRS"
             ));
         }
+    }
+    if filled.is_none()
+        && mount_of(dir).is_some_and(|it| it.is_anonymous)
+        && values.warnings().len() == warning_count
+    {
+        values.warn(format!(
+            "This container has no named volume, so it starts without data, and its data in {dir} is lost when it is \
+             removed. To keep the data, mount a volume there"
+        ));
     }
 }
 

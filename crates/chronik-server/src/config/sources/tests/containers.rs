@@ -52,8 +52,16 @@ fn scratch_space_does_not_attract_the_data() {
         &["/tmp", OWN_DATA_DIR],
         &["/tmp/kafka-logs:tmpfs", OWN_DATA_DIR],
     ] {
-        assert_eq!(placement("", volumes, ""), (OWN_DATA_DIR.to_owned(), String::new()), "{volumes:?}");
+        let (dir, warnings) = placement("", volumes, "");
+        assert!(dir == OWN_DATA_DIR && !warnings.contains("unused"), "{volumes:?}");
     }
+}
+
+#[test]
+fn first_start_without_a_named_volume_is_reported() {
+    assert!(placement("", &[], "").1.contains("has no named volume"));
+    assert_eq!(placement("", &[], OWN_DATA_DIR).1, "");
+    assert_eq!(placement("", &[OWN_DATA_DIR], "").1, "");
 }
 
 #[test]
@@ -83,9 +91,9 @@ fn volume_at_another_path_is_reported_unless_it_has_a_purpose() {
     let (_, warnings) = placement("", &["/data"], "");
     assert!(warnings.contains("/data is unused") && warnings.contains("is lost"), "{warnings}");
     for variables in ["KAFKA_LOG_DIRS=/other", "KAFKA_METADATA_LOG_DIR=/data/metadata"] {
-        assert_eq!(placement(variables, &["/data"], "").1, "");
+        assert_eq!(placement(variables, &["/data"], OWN_DATA_DIR).1, "");
     }
-    assert_eq!(placement("", &["/etc/kafka/secrets", "/scripts:ro", "/dev/mqueue"], "").1, "");
+    assert_eq!(placement("", &["/etc/kafka/secrets", "/scripts:ro", "/dev/mqueue"], OWN_DATA_DIR).1, "");
 }
 
 #[test]
