@@ -10,7 +10,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from cli_tool import Tool
+from confluent_kafka import Producer
 from namespaces import require_privileges
+from ports import free_port
 
 import wire
 from cluster import Cluster, await_same_segments, create_topics, eventually, write_everywhere
@@ -301,6 +304,24 @@ def test_single_node_that_may_not_bootstrap_needs_its_data(node: Chronik) -> Non
     assert run_once(node) == 1
     empty(node.data_dir)
     expect_refusal(node, "has no cluster", *NO_BOOTSTRAP)
+
+
+def test_running_producer_reveals_a_start_without_the_volume(node: Chronik, binary: Path) -> None:
+    node.configs["http.port"] = str(free_port())
+    producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True})
+
+    def is_reported() -> bool:
+        producer.produce("orders", b"value")
+        producer.flush(1)
+        return "has never issued" in Tool(binary, node.bootstrap).text("status")
+
+    with running(node):
+        producer.produce("orders", b"value")
+        assert producer.flush(TIMEOUT_S) == 0
+        assert not is_reported()
+    empty(node.data_dir)
+    with running(node):
+        eventually("status warns", is_reported)
 
 
 def test_empty_majority_that_may_not_bootstrap_waits_and_an_empty_member_joins(binary: Path) -> None:

@@ -39,6 +39,7 @@ STANDING = 'chronik_node_standing{{node="3",standing="{}"}}'
         pytest.param({STANDING.format("unstable"): "1x30"}, ["NodeImpaired"], id="unstable"),
         pytest.param({STANDING.format(name): "1x30" for name in ("normal", "settling", "demoted")}, [], id="demoted"),
         pytest.param({"chronik_lost_partitions": "0x29 1"}, ["LogMissing"], id="lost"),
+        pytest.param({"chronik_unissued_id_seen": "0x29 1"}, ["UnissuedIdUsed"], id="unissued-id"),
         pytest.param({RECREATED: "1x30", STARTED: "0x30"}, ["LogMissing"], id="recreated"),
         pytest.param({RECREATED: "1x30", STARTED: f"-{DAY_S}x30"}, [], id="recreated-long-ago"),
         pytest.param({EXPIRY: f"{15 * DAY_S}x30"}, [], id="valid"),

@@ -84,6 +84,14 @@ groups:
             {{ $value }} partitions have lost the log of their last in-sync replica; restore its directory or disk, or
             start all other replicas and elect one of them
           runbook: docs/troubleshooting.md#log-missing
+      - alert: UnissuedIdUsed
+        expr: chronik_unissued_id_seen > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A client of {{ $labels.instance }} uses an id that this cluster has never issued; the cluster may have started
+            without its volume, or on an older copy of its data
+          runbook: docs/troubleshooting.md#unissued-id
       - alert: DiskFullInADay
         expr: >-
           predict_linear(chronik_log_dir_usable_bytes[6h], 86400) < 0

@@ -322,6 +322,7 @@ impl Broker {
         let now = self.cluster.clock.now().monotonic;
         let is_replayed = self.controller.is_replayed(image);
         self.partitions.deleted_topics.record(image, delta, now, is_replayed);
+        self.cluster.unissued_ids.record_deletions(delta);
         self.controller.log_changes(image, delta, is_replayed);
         self.changes.record(delta, self.cluster.node_id(), is_replayed);
         self.quotas.follow_image(image);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_client::{Client, Deadline};
 
 use super::disks::check_recreated;
-use super::scrape::labelled;
+use super::scrape::{labelled, metric};
 use super::{Finding, Subject};
 use crate::http_port::get_from_others;
 use crate::set_aside::SetAsideFile;
@@ -81,7 +81,7 @@ impl Snapshot {
         let scrapes =
             responses.iter().filter_map(|(node, it)| Some((*node, it.as_ref().ok()?.body.as_str())));
         let scrapes: Vec<(i32, &str)> = scrapes.collect();
-        self.losses = [check_lost(&scrapes), check_recreated(&scrapes)].concat();
+        self.losses = [check_lost(&scrapes), check_recreated(&scrapes), check_unissued(&scrapes)].concat();
     }
 }
 
@@ -101,6 +101,20 @@ pub(super) fn check_lost(scrapes: &[(i32, &str)]) -> Vec<Finding> {
         let advice =
             "find the offsets in the node's log, and produce them again; a restart clears this error";
         Some(Finding::error(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
+    });
+    findings.collect()
+}
+
+/// Reports the nodes whose clients remember data that the cluster lacks.
+pub(super) fn check_unissued(scrapes: &[(i32, &str)]) -> Vec<Finding> {
+    let findings = scrapes.iter().filter_map(|(node, text)| {
+        metric(text, "chronik_unissued_id_seen").filter(|value| 0.0 < *value)?;
+        let sentence = format!(
+            "a client of node {node} uses an id that this cluster has never issued: the cluster may have started without \
+             its volume, or on an older copy of its data"
+        );
+        let advice = "check the data directory, and find the client in the node's log; a restart clears this warning";
+        Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
     });
     findings.collect()
 }

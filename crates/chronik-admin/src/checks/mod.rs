@@ -196,6 +196,7 @@ pub(crate) fn run_http_checks(
         client_limits::check,
         data::check,
         data::check_lost,
+        data::check_unissued,
         disks::check_recreated,
         exposed::check,
     ] {

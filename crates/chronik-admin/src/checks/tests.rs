@@ -500,6 +500,10 @@ fn records_that_a_leader_lacks_are_reported() {
     ];
     let lost = "node 2 has lost 7 offsets of a-3, and no other replica had them: consumers skip them";
     assert_eq!(messages(data::check_lost(&scrapes)), [lost]);
+
+    let scrapes = [(1, "chronik_unissued_id_seen 0\n"), (2, "chronik_unissued_id_seen 1\n")];
+    let [unissued] = &messages(data::check_unissued(&scrapes))[..] else { panic!("one finding") };
+    assert!(unissued.contains("a client of node 2 uses an id"), "{unissued}");
 }
 
 #[test]

@@ -18,6 +18,7 @@ use chronik_types::ErrorCode;
 
 use crate::api::entry::Api;
 use crate::broker::Broker;
+use crate::cluster::UsedId;
 use crate::context::RequestContext;
 use crate::reply::{Reply, Responder, Response};
 
@@ -46,7 +47,7 @@ impl Api for ApiVersions {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ApiVersionsRequestV5) {
         let mut response = ApiVersionsResponseV5::default();
-        if let Err(error) = check(broker, context.version(), &request) {
+        if let Err(error) = check(broker, &context, &request) {
             response.error_code = error.code();
             context.reply(&response);
             return;
@@ -74,22 +75,23 @@ impl Api for ApiVersions {
 }
 
 /// Validates the request. From version 5, a client may name the broker that it expects at this address (KIP-1242).
-fn check(broker: &Broker, version: i16, request: &ApiVersionsRequestV5) -> Result<(), ErrorCode> {
+fn check(broker: &Broker, context: &RequestContext, request: &ApiVersionsRequestV5) -> Result<(), ErrorCode> {
     let software = [&request.client_software_name, &request.client_software_version];
-    if 3 <= version && !software.into_iter().all(|field| is_valid_software_field(field))
+    if 3 <= context.version() && !software.into_iter().all(|field| is_valid_software_field(field))
         || request.cluster_id.is_some() != (request.node_id != -1)
     {
         return Err(ErrorCode::InvalidRequest);
     }
-    let is_expected = |cluster_id: &str| {
-        broker.cluster.metadata.image().cluster_id().is_some_and(|own| own == cluster_id)
-            && request.node_id == broker.cluster.node_id().get()
-    };
-    if request.cluster_id.as_deref().is_none_or(is_expected) {
-        Ok(())
-    } else {
-        Err(ErrorCode::RebootstrapRequired)
+    let Some(expected) = request.cluster_id.as_deref() else { return Ok(()) };
+    let image = broker.cluster.metadata.image();
+    if image.cluster_id() != Some(expected) {
+        if image.cluster_id().is_some() {
+            broker.cluster.check_issued(&image, UsedId::OtherCluster, context.connection.peer);
+        }
+    } else if request.node_id == broker.cluster.node_id().get() {
+        return Ok(());
     }
+    Err(ErrorCode::RebootstrapRequired)
 }
 
 /// Adds the supported and finalized feature levels. Like Kafka, omits features that are finalized at level 0.

@@ -39,6 +39,7 @@ impl Api for ConsumerGroupHeartbeat {
         if let Err((error, message)) = checked {
             return reject(context, error, message.to_owned());
         }
+        broker.cluster.check_member(request.member_epoch == 0, context.connection.peer);
         let Some(regex) = broker.groups.claim_regex(context.now, &request) else {
             return submit(broker, context, &request, None);
         };

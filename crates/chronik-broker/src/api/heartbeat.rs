@@ -32,6 +32,7 @@ impl Api for Heartbeat {
             context.reply(&HeartbeatResponse { error_code, ..Default::default() });
             return;
         }
+        broker.cluster.check_member(false, context.connection.peer);
         broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
             coordinator.heartbeat(now, caller, &request)
         });

@@ -36,6 +36,7 @@ impl Api for JoinGroup {
             context.reply(&JoinGroupResponse { error_code, protocol_name, ..Default::default() });
             return;
         }
+        broker.cluster.check_member(true, context.connection.peer);
         broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
             coordinator.join_group(now, caller, &request)
         });

@@ -31,6 +31,7 @@ use crate::admission::{Batch, RequestKind, Sender, Transaction, Unverified};
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::authorization::TopicPermissions;
 use crate::broker::Broker;
+use crate::cluster::UsedId;
 use crate::config::SchemaRules;
 use crate::context::RequestContext;
 use crate::controller::CreationTrigger;
@@ -168,6 +169,10 @@ fn validate(
         for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
             let request = PartitionRequest { topic: &topic.topic, index: wanted.index, acks };
             let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
+            let check_issued = |id| broker.cluster.check_issued(image, id, context.connection.peer);
+            if let Some(sequence) = sequence {
+                check_issued(UsedId::Producer(sequence.producer));
+            }
             match check(broker, context, image, &request, wanted.records) {
                 Ok((partition, mut records)) => {
                     // A client that uses this id gains nothing: it can choose any timestamp itself.
@@ -192,6 +197,9 @@ fn validate(
                         sequence,
                         code,
                     );
+                    if let TopicRef::Id(id) = topic.topic {
+                        check_issued(UsedId::Topic(id));
+                    }
                     if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) = (code, &topic.topic)
                         && may_auto_create(broker, context, image, &topic_permissions, name)
                     {

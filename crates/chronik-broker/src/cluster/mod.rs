@@ -8,6 +8,7 @@ mod futures;
 mod losses;
 mod lost_brokers;
 mod proposals;
+mod unissued_ids;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -36,6 +37,7 @@ pub(crate) use endpoints::is_reachable;
 pub(crate) use futures::callback;
 pub(crate) use lost_brokers::LostBrokers;
 pub(crate) use proposals::Planned;
+pub(crate) use unissued_ids::{UnissuedIds, UsedId};
 
 /// The listener name under which a broker registers its replication address. Real listener names cannot contain `@`, so
 /// clients never get this address. Older builds ignore it.
@@ -58,6 +60,7 @@ pub struct Cluster {
     /// A random id that distinguishes this process from the node's earlier incarnations.
     pub(crate) incarnation: u128,
     pub(crate) lost_brokers: LostBrokers,
+    pub(crate) unissued_ids: UnissuedIds,
     pub(crate) controller_channel: OnceLock<Arc<dyn ControllerChannel>>,
     connections: OnceLock<Arc<dyn Connections>>,
     next_parked_id: AtomicU64,
@@ -78,6 +81,7 @@ impl Cluster {
         Self {
             incarnation: random.next_u128(),
             lost_brokers: LostBrokers::default(),
+            unissued_ids: UnissuedIds::default(),
             controller_channel: OnceLock::new(),
             connections: OnceLock::new(),
             audit: Audit::default(),

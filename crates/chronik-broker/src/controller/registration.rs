@@ -134,6 +134,7 @@ impl Controller {
         let mut commands = Vec::new();
         let is_new_cluster = self.cluster.metadata.image().cluster_id().is_none();
         if is_new_cluster {
+            self.cluster.unissued_ids.record_bootstrap();
             commands.push(SetClusterId::new(self.new_cluster_identity()).into());
             commands.extend(self.initial_user_commands());
         }

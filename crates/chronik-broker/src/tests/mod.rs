@@ -78,6 +78,7 @@ mod topic_partitions;
 mod topics;
 mod transaction_coordinator;
 mod transactions;
+mod unissued_ids;
 mod upgrade;
 mod without_security;
 

@@ -364,6 +364,11 @@ fn collect_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &P
         node.broker.controller.recreated_log_count(),
     )?;
     into.gauge(
+        "chronik_unissued_id_seen",
+        "1 if a client has used an id that this cluster has never issued, since this node started.",
+        u64::from(node.broker.cluster.has_seen_unissued_id()),
+    )?;
+    into.gauge(
         "chronik_unreached_leaders",
         "Leaders that this node has been unable to fetch from for several seconds.",
         node.broker.fetchers.unreachable_leader_count(),

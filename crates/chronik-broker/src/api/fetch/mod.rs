@@ -28,6 +28,7 @@ use crate::api::audited::is_between_nodes;
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::api::repeats::may_repeat;
 use crate::broker::Broker;
+use crate::cluster::UsedId;
 use crate::context::{FetchPurpose, RequestContext};
 use crate::fetch_session::{Conditions, FetchContext, PartitionFetch, SessionKey, SessionRequest, Target};
 use crate::partition::{Isolation, Slot};
@@ -217,7 +218,17 @@ impl Api for Fetch {
             }
         };
         let (now, acls_changed_at) = (context.now.monotonic, image.acls_changed_at());
-        let target = |key, fetch, slot| target(broker, &image, key, fetch, slot, by_id);
+        let target = |key, fetch, slot| {
+            let target = target(broker, &image, key, fetch, slot, by_id);
+            if replica.is_none() && matches!(target.partition, Err(ErrorCode::UnknownTopicId)) {
+                broker.cluster.check_issued(
+                    &image,
+                    UsedId::Topic(target.key.topic_id),
+                    context.connection.peer,
+                );
+            }
+            target
+        };
         let targets = match &session {
             FetchContext::Sessionless | FetchContext::Full => {
                 named.into_iter().map(|(key, fetch)| target(key, fetch, None)).collect()
