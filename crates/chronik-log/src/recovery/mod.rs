@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_disk::{DirEntry, OpenMode};
-use chronik_types::{Now, TopicId, TopicPartition};
+use chronik_types::{LeaderEpoch, Now, TopicId, TopicPartition};
 
 use crate::checkpoint::PartitionCheckpoint;
 use crate::dir::LogDir;
@@ -208,19 +208,20 @@ impl Recovery<'_> {
         self.load_epochs(entries, !bases.is_empty());
         self.load_producers();
         let mut segments = Vec::new();
-        let mut lost = Vec::new();
+        let (mut lost, mut dropped_from) = (Vec::new(), None);
         for (at, &(base_offset, len)) in bases.iter().enumerate() {
             if self.follows_corruption() || self.follows_lost_data(&segments, base_offset) {
                 self.warn(
                     base_offset,
                     names::LOG,
-                    "earlier data was lost; removing this segment and all later segments",
+                    "earlier data was lost; setting this segment and all later segments aside",
                 );
                 // Before the first checkpoint of a boot, a kill looks like a power loss here, but not to the controller.
                 if self.prior.rebooted && self.dir.shared.options.dirs.is_same_boot {
                     self.dir.shared.report_data_loss();
                 }
                 lost.extend(bases.iter().skip(at).map(|(base_offset, _)| *base_offset));
+                dropped_from = Some(base_offset);
                 break;
             }
             let possible_loss = self.possible_loss_before(&segments, base_offset);
@@ -255,6 +256,10 @@ impl Recovery<'_> {
         }
         if !lost.is_empty() {
             self.persist_holes()?;
+        }
+        if let Some(from) = dropped_from.filter(|_| topic_id != TopicId::ZERO) {
+            let key = (topic_id, self.partition.partition);
+            self.dir.set_segments_aside((&self.path, from), key, LeaderEpoch::NONE, |disk, from, to| disk.rename(from, to))?;
         }
         self.remove_segments(&lost)?;
         let offsets = self.recover_offsets(&mut segments)?;

@@ -7,7 +7,7 @@ use chronik_disk::{DirEntry, DiskFile, OpenMode};
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
-use super::{Evidence, SetAside, SetAsideFile};
+use super::{Evidence, Keep, SetAside, SetAsideFile};
 use crate::dir::LogDir;
 use crate::scan::{BatchWalker, ScanError};
 use crate::{LogError, LogManager, names, partition_metadata};
@@ -116,26 +116,40 @@ impl LogManager {
     fn set_dir_aside(
         &self,
         path: &Path,
-        (topic_id, partition): (TopicId, PartitionIndex),
+        key: (TopicId, PartitionIndex),
         matched_in: LeaderEpoch,
     ) -> Result<(), LogError> {
-        let dir: &LogDir = self.online_dir(path.parent().unwrap_or(path))?;
+        let dir = self.online_dir(path.parent().unwrap_or(path))?;
+        dir.set_segments_aside((path, i64::MIN), key, matched_in, |disk, from, to| disk.hard_link(from, to))
+    }
+}
+
+impl LogDir {
+    /// Durably sets the segments of a partition's directory aside, from a base offset on. It starts with the last.
+    pub(crate) fn set_segments_aside(
+        &self,
+        (path, from): (&Path, i64),
+        (topic_id, partition): (TopicId, PartitionIndex),
+        matched_in: LeaderEpoch,
+        keep: Keep,
+    ) -> Result<(), LogError> {
         let failed = |source| LogError::io("set aside the records of", path, source);
         let mut segments = Vec::new();
         for entry in self.disk.read_dir(path).map_err(failed)? {
-            let Some(base_offset) = segment_of(&entry) else { continue };
+            let Some(base_offset) = segment_of(&entry).filter(|it| from <= *it) else { continue };
             let source = path.join(&entry.name);
-            let contents = dir.open(&source, OpenMode::ReadWrite).map_err(failed)?;
-            contents.sync_data().map_err(|error| dir.sync_failed(&source, error))?;
+            let contents = self.open(&source, OpenMode::ReadWrite).map_err(failed)?;
+            contents.sync_data().map_err(|error| self.sync_failed(&source, error))?;
             let last = last_batch(&*contents, entry.len_bytes).map_err(failed)?;
             segments.extend(last.map(|last| (source, entry.len_bytes, base_offset, last)));
         }
+        segments.sort_by_key(|(_, _, base_offset, _)| *base_offset);
         let matched_in =
             segments.iter().map(|(.., last)| last.partition_leader_epoch).fold(matched_in, Ord::max);
         let _changing = self.shared.set_aside.changing.lock();
-        for (source, size_bytes, base_offset, last) in segments {
+        for (source, size_bytes, base_offset, last) in segments.into_iter().rev() {
             let file = SetAsideFile {
-                log_dir: dir.path.clone(),
+                log_dir: self.path.clone(),
                 topic_id,
                 partition,
                 offsets: Offset(base_offset)
@@ -146,10 +160,10 @@ impl LogManager {
                 evidence: Some(Evidence { committed_end: Offset::ZERO, matched_in }),
             };
             if !file.offsets.is_empty() {
-                dir.link_set_aside(&source, file)?;
+                self.add_set_aside(&source, file, keep)?;
             }
         }
-        dir.sync_entries()?;
+        self.sync_entries()?;
         self.shared.wake_dir_listener();
         Ok(())
     }

@@ -30,6 +30,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// In a log directory: the file that is being written.
 const TEMPORARY: &str = "set-aside_new.tmp";
 
+/// Gives a file another name: [`Disk::hard_link`] or [`Disk::rename`].
+pub(crate) type Keep = fn(&dyn Disk, &Path, &Path) -> io::Result<()>;
+
 /// The records that a log is about to drop.
 #[derive(Clone, Debug)]
 pub struct Dropped {
@@ -200,12 +203,11 @@ fn copy(from: &dyn DiskFile, bytes: Range<u64>, to: &dyn DiskFile) -> io::Result
 }
 
 impl LogDir {
-    /// Adds a set-aside file as another name of `source`. The caller holds `changing`, and syncs the directory.
-    fn link_set_aside(&self, source: &Path, file: SetAsideFile) -> Result<(), LogError> {
+    /// Adds a set-aside file as a name of `source`. The caller holds `changing`, and syncs the directory.
+    fn add_set_aside(&self, source: &Path, file: SetAsideFile, keep: Keep) -> Result<(), LogError> {
         let path = file.path();
         if !self.disk.exists(&path).unwrap_or(false) {
-            self.disk
-                .hard_link(source, &path)
+            keep(&*self.disk, source, &path)
                 .map_err(|it| LogError::io("set aside the records of", source, it))?;
         }
         self.shared.set_aside.files.lock().insert(path, file);

@@ -67,7 +67,8 @@ impl LogManager {
         let dir = self.online_dir(&file.log_dir)?;
         for offsets in [file.offsets.start..lost.start, lost.end..file.offsets.end] {
             if !offsets.is_empty() && file.evidence.is_some() {
-                dir.link_set_aside(&file.path(), SetAsideFile { offsets, ..file.clone() })?;
+                let part = SetAsideFile { offsets, ..file.clone() };
+                dir.add_set_aside(&file.path(), part, |disk, from, to| disk.hard_link(from, to))?;
             }
         }
         dir.sync_entries()?;

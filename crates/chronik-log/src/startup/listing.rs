@@ -92,9 +92,12 @@ pub(crate) fn open(
     let mut kafka_high_watermark = read_kafka(names::HIGH_WATERMARK_CHECKPOINT);
     let cleaned_up_to = read_kafka(names::CLEANER_CHECKPOINT);
     // Chronik also writes these files at shutdown, and they then match its checkpoint. If they are ahead of it,
-    // Kafka has run on this directory since, and the checkpoint is stale.
+    // Kafka has run on this directory since, and the checkpoint is stale. They have no checksum, so the segments must
+    // confirm that.
     let was_opened_by_kafka = loaded.checkpoint.as_ref().is_some_and(|checkpoint| {
-        checkpoint.clean && is_ahead_of_checkpoint(&kafka_log_start, &kafka_high_watermark, checkpoint)
+        checkpoint.clean
+            && ahead_of_checkpoint(&kafka_log_start, &kafka_high_watermark, checkpoint)
+                .any(|(partition, entry)| has_other_segments(&*disk, &path.join(partition.to_string()), entry))
     });
     let is_first_startup = loaded.checkpoint.is_none() && !had_checkpoint;
     let has_kafka_files = !kafka_high_watermark.is_empty()
@@ -205,21 +208,34 @@ pub(crate) fn open(
     Ok(Listing { dir, tasks, missing, was_blank })
 }
 
-/// Whether Kafka's checkpoint files are ahead of `checkpoint` for any partition.
-fn is_ahead_of_checkpoint(
-    log_starts: &BTreeMap<TopicPartition, i64>,
-    high_watermarks: &BTreeMap<TopicPartition, i64>,
-    checkpoint: &Checkpoint,
-) -> bool {
+/// The partitions for which Kafka's checkpoint files are ahead of `checkpoint`, with their entries in that.
+fn ahead_of_checkpoint<'a>(
+    log_starts: &'a BTreeMap<TopicPartition, i64>,
+    high_watermarks: &'a BTreeMap<TopicPartition, i64>,
+    checkpoint: &'a Checkpoint,
+) -> impl Iterator<Item = (&'a TopicPartition, Option<&'a PartitionCheckpoint>)> {
     let checkpointed: BTreeMap<&TopicPartition, &PartitionCheckpoint> =
         checkpoint.partitions.iter().map(|entry| (&entry.partition, entry)).collect();
-    let is_beyond = |offsets: &BTreeMap<TopicPartition, i64>, offset: fn(&PartitionCheckpoint) -> i64| {
-        offsets
-            .iter()
-            .any(|(partition, found)| checkpointed.get(partition).is_none_or(|entry| offset(entry) < *found))
-    };
-    is_beyond(log_starts, |entry| entry.log_start_offset)
-        || is_beyond(high_watermarks, |entry| entry.high_watermark)
+    log_starts.keys().chain(high_watermarks.keys()).filter_map(move |partition| {
+        let entry = checkpointed.get(partition).copied();
+        let is_ahead = entry.is_none_or(|entry| {
+            Some(&entry.log_start_offset) < log_starts.get(partition)
+                || Some(&entry.high_watermark) < high_watermarks.get(partition)
+        });
+        is_ahead.then_some((partition, entry))
+    })
+}
+
+/// Whether the segments in a partition's directory differ from those in its checkpoint.
+fn has_other_segments(disk: &dyn Disk, dir: &Path, checkpoint: Option<&PartitionCheckpoint>) -> bool {
+    let files = disk.read_dir(dir).unwrap_or_default();
+    let found = files.iter().filter_map(|file| {
+        let (base_offset, extension) = names::parse_file(&file.name)?;
+        (extension == names::LOG).then_some((base_offset, file.len_bytes))
+    });
+    let listed = checkpoint.iter().flat_map(|it| &it.segments).map(|it| (it.base_offset, it.size_bytes));
+    let has_bytes = |(_, size_bytes): &(i64, u64)| 0 < *size_bytes;
+    found.filter(has_bytes).collect::<BTreeSet<_>>() != listed.filter(has_bytes).collect()
 }
 
 /// Creates a log directory if needed, and syncs its parents. The durability of all its contents depends on that.

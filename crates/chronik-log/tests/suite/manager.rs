@@ -505,6 +505,17 @@ fn changes_that_kafka_made_override_an_older_chronik_checkpoint() {
 }
 
 #[test]
+fn flipped_bit_in_kafkas_checkpoint_deletes_no_record() {
+    let (node, log) = filled(&LogConfig { segment_bytes: 300, ..LogConfig::default() }, BASE_MS);
+    drop(log);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let path = dir().join("log-start-offset-checkpoint");
+    node.disk.corrupt(&path, "0\n1\norders 0 ".len() as u64, 8).unwrap();
+    assert_eq!(node.disk.read_file(&path).unwrap(), b"0\n1\norders 0 8\n");
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().log_start_offset(), Offset::ZERO);
+}
+
+#[test]
 fn a_segment_emptied_by_compaction_survives_a_policy_change() {
     let deleting = LogConfig { segment_bytes: 300, ..LogConfig::default() };
     let compacting = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..deleting.clone() };

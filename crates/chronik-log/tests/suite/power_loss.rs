@@ -60,6 +60,21 @@ fn a_log_that_lost_its_first_segment_reports_its_former_start() {
     assert_eq!((log.hole(), log.log_start_offset()), (None, Offset(bases[2])));
 }
 
+#[test]
+fn segments_after_lost_data_are_set_aside() {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 40);
+    node.log().sync().unwrap();
+    let bases = bases(&node.disk);
+    node.disk.remove_file(&segment(bases[1], "log")).unwrap();
+    node.disk.sync_dir(&partition_dir()).unwrap();
+    let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
+    assert_eq!(node.log().log_end_offset(), Offset(bases[1]));
+    let files = node.manager.set_aside_files();
+    let starts: Vec<_> = files.iter().map(|file| file.offsets.start.get()).collect();
+    assert_eq!((&starts[..], files.last().unwrap().offsets.end), (&bases[2..], Offset(40)));
+}
+
 /// After a power loss drops synced records, new appends at those offsets are not covered by the checkpoint's recovery
 /// point. This also holds if the log was truncated at a later offset.
 #[test]
