@@ -131,6 +131,8 @@ pub struct ReplicaState {
     pub log_start_offset: Option<Offset>,
     /// The last time at which the replica is known to have been caught up.
     pub caught_up_at: Option<MonotonicMs>,
+    /// The time of its last fetch, or else of the start of this leader epoch.
+    pub fetched_at: MonotonicMs,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -318,6 +320,7 @@ impl Leader {
             log_end_offset: progress.log_end_offset,
             log_start_offset: progress.log_start_offset,
             caught_up_at: progress.caught_up_at,
+            fetched_at: progress.fetched_at,
         })
     }
 

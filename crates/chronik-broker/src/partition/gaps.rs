@@ -18,6 +18,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use chronik_controller::REPORT_WAIT_MS;
 use chronik_log::{Log, LogError};
 use chronik_metadata::MetadataImage;
 use chronik_replication::follower::decode_hole_end;
@@ -53,15 +54,17 @@ impl Partition {
     }
 
     /// On a leader that is alone in the ISR, returns the largest log end offset of its followers once all have fetched.
-    /// It does not wait for a new replica, nor for an offline one that a reassignment removes.
+    /// It does not wait for a new replica, and only as long as an election does for an offline one that a reassignment
+    /// removes.
     fn furthest_follower_end(&self, image: &MetadataImage) -> Option<Offset> {
         let (state, gaps_end) = (self.state_in(image)?, self.awaited_gaps_end());
         let mut replicas = self.replicas.lock();
         let leader = replicas.leader().filter(|it| it.isr().len() == 1 && !it.has_pending_proposal())?;
-        let mut furthest = Offset::ZERO;
+        let (mut furthest, now) = (Offset::ZERO, self.services.clock.now().monotonic);
         for &node in state.replicas.iter().filter(|node| **node != self.services.node_id) {
             let is_active = image.broker(node).is_some_and(|broker| broker.is_active());
-            let is_awaited = !state.is_copying(node) && (is_active || state.target().contains(&node));
+            let may_return = leader.replica(node).is_some_and(|it| now.since_ms(it.fetched_at) < REPORT_WAIT_MS);
+            let is_awaited = !state.is_copying(node) && (is_active || may_return || state.target().contains(&node));
             // A follower that has to pass its hole has not shown its end yet.
             let must_pass = |start| decode_hole_end(start).is_some_and(|hole_end| Some(hole_end) < gaps_end);
             let replica = leader.replica(node).filter(|it| !it.log_start_offset.is_some_and(must_pass));

@@ -196,6 +196,19 @@ fn a_loss_is_accepted_once_every_replica_has_shown_that_it_lacks_the_records() {
 }
 
 #[test]
+fn an_offline_replica_that_is_being_replaced_may_still_return_the_lost_records() {
+    let fixture = elected_without(0);
+    apply(&fixture, vec![FenceBroker::new(NodeId(3), None).into()]);
+    super::reassignment::reassign(&fixture, &[1, 2]);
+    for (pause_ms, lost_count) in [(0, 0), (chronik_controller::REPORT_WAIT_MS, 2)] {
+        fixture.advance(pause_ms);
+        follow(&fixture, 2, 0);
+        settle(&fixture);
+        assert_eq!(fixture.partition("shared", 0).log().lost_offset_count(), lost_count);
+    }
+}
+
+#[test]
 fn followers_reach_the_end_of_a_log_whose_last_segment_is_lost_everywhere() {
     let fixture = elected_without(4);
     for node in [2, 3] {
