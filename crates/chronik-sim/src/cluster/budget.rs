@@ -12,10 +12,11 @@ use chronik_broker::Clock as _;
 use chronik_disk::Disk as _;
 use chronik_log::Log;
 use chronik_metadata::MetadataLog as _;
-use chronik_types::{LogIndex, Offset, PartitionIndex};
+use chronik_protocol::records::BatchIter;
+use chronik_types::{LogIndex, NodeId, Offset, PartitionIndex};
 
 use super::checkers::{PartitionKey, stored};
-use super::corruption::FlippedBit;
+use super::corruption::{FlippedBit, contents, segments};
 use super::effects::position;
 use super::node::Node;
 use super::plan::Plan;
@@ -126,6 +127,8 @@ pub(super) struct Damage {
     applied_index: LogIndex,
     /// The end of the leader's log when it was first seen afterwards.
     leader_end: Option<Offset>,
+    /// Whether it may have destroyed the only copy of uncommitted records.
+    pub(super) is_of_only_copy: bool,
     /// A bit that no checksum covers.
     pub(super) flipped: Option<FlippedBit>,
 }
@@ -155,6 +158,9 @@ impl World {
             return true;
         }
         let others = || self.nodes.iter().filter(|other| position(other.id) != node);
+        if others().flat_map(|it| &it.damages).any(|it| it.is_of_only_copy) {
+            return false;
+        }
         let fits = |key| others().filter(|it| it.is_damaged(key)).count() + 1 < self.min_insync(key);
         match scope {
             Scope::Replica(key) => fits(key),
@@ -174,6 +180,26 @@ impl World {
         self.plan.is_flushed && self.nodes.iter().flat_map(|it| &it.damages).all(|it| it.scope == Scope::Unsynced)
     }
 
+    /// Whether a replica may have records that no other has.
+    pub(super) fn may_have_only_copy(&self, node: usize, key: PartitionKey) -> bool {
+        let name = format!("{}-{}", self.checkers.topic_name(key), key.partition);
+        let end = |node: &Node| {
+            let bytes = contents(&node.disk, segments(&node.disk, &name).last()?);
+            BatchIter::new(&bytes).map_while(Result::ok).last()?.header.last_offset()
+        };
+        let Some(state) = self.checkers.partition_state(key) else { return false };
+        let mut others = state.replicas.iter().map(|it| position(*it)).filter(|other| *other != node);
+        state.leader.map(position) == Some(node) || others.all(|it| end(&self.nodes[it]) < end(&self.nodes[node]))
+    }
+
+    /// Whether such a copy may be destroyed. That needs another trusted member: after a recovery, nothing shows that the
+    /// records were uncommitted, so their loss is reported, and their offsets stay empty.
+    pub(super) fn admits_only_copy(&self, node: usize, key: PartitionKey) -> bool {
+        let is_other = |id: &NodeId| position(*id) != node;
+        self.nodes.iter().filter(|it| is_other(&it.id)).all(|it| it.damages.is_empty())
+            && self.checkers.partition_state(key).is_some_and(|it| it.isr.iter().chain(&*it.elr).any(is_other))
+    }
+
     fn min_insync(&self, key: PartitionKey) -> usize {
         let replica_count = self.checkers.partition_state(key).map_or(0, |state| state.replicas.len());
         self.plan.lowest_min_insync().min(replica_count)
@@ -188,6 +214,7 @@ impl World {
             incarnation: self.nodes[node].incarnation_count,
             applied_index: applied.max().unwrap_or_default(),
             leader_end: None,
+            is_of_only_copy: false,
             flipped: None,
         };
         self.nodes[node].damages.push(damage);

@@ -57,6 +57,11 @@ impl Target {
         matches!(self, Self::NodeFile | Self::NodeFileBit | Self::Disk)
     }
 
+    /// Whether it leaves a log that lacks some of its batches.
+    pub(super) fn is_of_segment(self) -> bool {
+        !self.is_of_node() && !matches!(self, Self::Directory | Self::OtherFile | Self::OtherFileBit)
+    }
+
     /// Chooses a file or directory. `segments` are those of one replica. Returns the target that it is.
     pub(super) fn choose(self, disk: &SimDisk, segments: &[PathBuf], rng: &mut Rng) -> Option<(Self, PathBuf)> {
         let mut any = |paths: &[PathBuf]| paths.get(rng.index(paths.len())).cloned();

@@ -162,8 +162,16 @@ impl World {
         if self.nodes[node].is_stopping || self.nodes[node].membership.is_gone() || !self.admits(node, scope) {
             return false;
         }
+        let is_only_copy = target.is_of_segment() && self.may_have_only_copy(node, replica.key);
+        if is_only_copy && !self.admits_only_copy(node, replica.key) {
+            return false;
+        }
         prepare(self);
-        self.damage_files(replica, target)
+        let is_damaged = self.damage_files(replica, target);
+        if let Some(damage) = self.nodes[node].damages.last_mut().filter(|_| is_damaged) {
+            damage.is_of_only_copy = is_only_copy;
+        }
+        is_damaged
     }
 
     /// Chooses a replica with records. `node_of` selects the candidate among a partition's replicas.

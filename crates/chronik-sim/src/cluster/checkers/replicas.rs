@@ -178,22 +178,19 @@ pub(super) fn stored_with_gaps(
     let mut stored = Vec::new();
     let begin = log.log_start_offset().get();
     let (mut next_offset, mut last_epoch) = (None, i32::MIN);
-    let mut crc_error = None;
-    for entry in disk.read_dir(&dir).map_err(|error| error.to_string())? {
-        if !entry.name.ends_with(".log") {
-            continue;
-        }
+    let mut files = disk.read_dir(&dir).map_err(|error| error.to_string())?;
+    files.retain(|entry| entry.name.ends_with(".log"));
+    // Deleted records may be corrupt.
+    let first_name = format!("{begin:020}.log");
+    let first = files.partition_point(|entry| entry.name <= first_name).saturating_sub(1);
+    for entry in &files[first..] {
         let bytes = disk.read_file(&dir.join(&entry.name)).map_err(|error| error.to_string())?;
-        let mut batches = BatchIter::new(&bytes);
+        let start = if entry.name < first_name { position_of(&bytes, begin) } else { 0 };
+        let mut batches = BatchIter::new(&bytes[start..]);
         for batch in batches.by_ref() {
             let batch = batch.map_err(|error| format!("{}: {error}", entry.name))?;
             let base_offset = batch.header.base_offset.get();
-            // A batch below the log start offset may be corrupt. The next batch shows where it ends.
-            if let Some(text) = crc_error.take().filter(|_| begin < base_offset) {
-                return Err(text);
-            }
-            crc_error =
-                batch.header.check_crc(batch.bytes).err().map(|error| format!("{}: {error}", entry.name));
+            batch.header.check_crc(batch.bytes).map_err(|error| format!("{}: {error}", entry.name))?;
             let epoch = batch.header.partition_leader_epoch.get();
             // Deleted records may have gaps until their segments are removed.
             let expected = next_offset.unwrap_or(begin);
@@ -219,5 +216,26 @@ pub(super) fn stored_with_gaps(
             return Err(format!("{} ends in the middle of a batch", entry.name));
         }
     }
-    crc_error.filter(|_| begin < log.log_end_offset().get()).map_or(Ok(stored), Err)
+    Ok(stored)
+}
+
+/// The position of the first intact batch that has records from an offset on. Earlier headers may be corrupt.
+fn position_of(segment: &[u8], offset: i64) -> usize {
+    let (mut position, mut next_offset) = (0, None);
+    while position < segment.len() {
+        let batch = BatchIter::new(&segment[position..]).next().and_then(Result::ok);
+        let Some(batch) = batch.filter(|it| it.header.check_crc(it.bytes).is_ok()) else {
+            (position, next_offset) = (position + 1, None);
+            continue;
+        };
+        let (base, last) = (batch.header.base_offset.get(), batch.header.last_offset().map_or(-1, |it| it.get()));
+        // Only compaction leaves a gap at that offset. A flipped base offset is followed by a lower one.
+        let next = BatchIter::new(&segment[position + batch.bytes.len()..]).next().and_then(Result::ok);
+        let is_moved = next_offset != Some(base) && next.is_some_and(|it| it.header.base_offset.get() <= last);
+        if offset <= last && !is_moved {
+            break;
+        }
+        (position, next_offset) = (position + batch.bytes.len(), last.checked_add(1));
+    }
+    position
 }

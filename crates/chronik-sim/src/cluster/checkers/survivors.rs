@@ -196,3 +196,57 @@ fn set_aside_records(nodes: &[Node], key: PartitionKey) -> Vec<(i64, Value)> {
     }
     records
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_history::Run;
+    use chronik_types::TopicId;
+
+    use super::*;
+
+    const KEY: PartitionKey = PartitionKey { topic: TopicId(1), partition: 0 };
+    const VALUE: Value = Value { producer: 0, number: 0 };
+
+    /// The finding if a record was acknowledged at offset 0, and a scan up to offset 1 finds these values.
+    fn find(delivery: Delivery, served: &[Value], prepare: impl Fn(&mut Checkers)) -> Option<String> {
+        let mut checkers = Checkers::default();
+        let write = super::super::Value { producer: 0, number: 0, topic: KEY.topic }.produce(0, delivery, 0);
+        checkers.record(0, Outcome::Success, Operation::Produce(Produce { offset: Some(0), ..write }));
+        prepare(&mut checkers);
+        let runs = served.iter().map(|&first| Run { offset: 0, first, count: 1 }).collect();
+        let scan = Read { partition: KEY.into(), is_read_committed: true, offsets: 0..1, runs };
+        checkers.find_in_partition(&[], KEY, &scan)
+    }
+
+    fn destroy(checkers: &mut Checkers) {
+        checkers.survivors.destroyed.0.insert((KEY, Item::Record(VALUE)));
+    }
+
+    fn report(checkers: &mut Checkers) {
+        checkers.survivors.reported.insert(KEY);
+    }
+
+    #[test]
+    fn only_a_destroyed_record_may_be_missing_and_its_gap_must_be_reported() {
+        let other = [Value { number: 1, ..VALUE }];
+        assert!(find(Delivery::Idempotent, &other, report).unwrap().contains("has survived"));
+        assert_eq!(find(Delivery::Idempotent, &other, destroy), None);
+        assert!(find(Delivery::Idempotent, &[], destroy).unwrap().contains("is not reported"));
+        let both = |checkers: &mut Checkers| {
+            destroy(checkers);
+            report(checkers);
+        };
+        assert_eq!(find(Delivery::Idempotent, &[], both), None);
+    }
+
+    #[test]
+    fn transaction_may_change_its_outcome_only_with_a_report() {
+        let delivery = Delivery::Transactional(1);
+        let commit = |checkers: &mut Checkers| {
+            let operation = Operation::CommitTransaction { id: String::new(), producer: (0, 0), transaction: 1 };
+            checkers.record(0, Outcome::Success, operation);
+        };
+        assert!(find(delivery, &[], commit).is_some() && find(delivery, &[VALUE], |_| {}).is_some());
+        assert_eq!([find(delivery, &[VALUE], commit), find(delivery, &[VALUE], report)], [None, None]);
+    }
+}
