@@ -1,6 +1,6 @@
 //! Clients that use ids from lost data are reported, and no others (ADR 77).
 
-use chronik_metadata::{DeleteTopic, RaiseProducerId};
+use chronik_metadata::{DeleteTopic, FORMAT_VERSION_MAX, RaiseProducerId, SetFormatVersion};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::{
@@ -69,7 +69,6 @@ fn other_cluster_id_is_reported_by_a_node_that_has_bootstrapped() {
             client_software_version,
             cluster_id: Some(cluster_id.to_owned()),
             node_id: 2,
-            ..Default::default()
         };
         fixture.send(5, &request);
         is_reported(fixture)
@@ -95,17 +94,18 @@ fn heartbeat_is_reported_by_a_new_single_node_until_a_member_joins() {
     fn join(fixture: &Fixture) {
         fixture.send(5, &JoinGroupRequest { group_id: "g".to_owned(), ..Default::default() });
     }
+    let after = |step: fn(&Fixture)| {
+        let fixture = Fixture::new();
+        apply(&fixture, vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()]);
+        step(&fixture);
+        fixture
+    };
     for request in [heartbeat, consumer_heartbeat::<3>] {
-        let after = |join: fn(&Fixture)| {
-            let fixture = Fixture::new();
-            join(&fixture);
-            fixture
-        };
         let fixtures = [
-            Fixture::new(),
+            after(|_| ()),
             after(join),
             after(consumer_heartbeat::<0>),
-            Fixture::new().restart(),
+            after(|_| ()).restart(),
             three_brokers(),
         ];
         fixtures.iter().for_each(request);

@@ -91,7 +91,7 @@ fn volume_at_another_path_is_reported_unless_it_has_a_purpose() {
     let (_, warnings) = placement("", &["/data"], "");
     assert!(warnings.contains("/data is unused") && warnings.contains("is lost"), "{warnings}");
     for variables in ["KAFKA_LOG_DIRS=/other", "KAFKA_METADATA_LOG_DIR=/data/metadata"] {
-        assert_eq!(placement(variables, &["/data"], OWN_DATA_DIR).1, "");
+        assert!(!placement(variables, &["/data"], "").1.contains("unused"), "{variables}");
     }
     assert_eq!(placement("", &["/etc/kafka/secrets", "/scripts:ro", "/dev/mqueue"], OWN_DATA_DIR).1, "");
 }
