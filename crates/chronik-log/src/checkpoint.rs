@@ -55,6 +55,8 @@ const WITH_PRODUCERS: u8 = 2;
 const WITH_TRANSACTIONS: u8 = 4;
 /// A flag that is added if each of those numbers is followed by the checksum of the entries. 0.6.0 cannot read it.
 const WITH_ABORT_CHECKSUMS: u8 = 8;
+/// A flag that is added if the holes come last. 0.6.0 cannot read it either.
+const WITH_HOLES: u8 = 16;
 
 /// One partition in a checkpoint.
 #[derive(Clone, Debug)]
@@ -72,6 +74,8 @@ pub(crate) struct PartitionCheckpoint {
     pub(crate) epochs: EpochCache,
     /// The producers as of `log_end_offset`, unless there were too many.
     pub(crate) producers: Option<ProducerState>,
+    /// A copy of the `hole` file, which has no checksum.
+    pub(crate) holes: Vec<i64>,
 }
 
 /// A decoded checkpoint.
@@ -125,7 +129,7 @@ impl CheckpointWriter {
             partition,
             *topic_id,
             offsets,
-            (segments, false),
+            (segments, None),
             epochs,
             producers.as_ref(),
         );
@@ -155,18 +159,19 @@ fn put_log(
         &log.partition,
         log.topic_id(),
         offsets.map(Offset::get),
-        (segments, log.dir.shared.stores_abort_checksums.load(Ordering::Acquire)),
+        (segments, log.dir.shared.extends_checkpoints.load(Ordering::Acquire).then(|| log.holes())),
         epochs,
         Some(producers),
     );
 }
 
+/// Without `holes`, it writes only what 0.6.0 can read.
 fn put_partition(
     out: &mut Vec<u8>,
     partition: &TopicPartition,
     topic_id: TopicId,
     offsets: [i64; 4],
-    (segments, stores_checksums): (&[Segment], bool),
+    (segments, holes): (&[Segment], Option<Vec<i64>>),
     epochs: &EpochCache,
     producers: Option<&ProducerState>,
 ) {
@@ -193,8 +198,10 @@ fn put_partition(
     let has_ended = producers.is_some_and(|producers| !producers.ended().is_empty());
     let has_aborts = segments.iter().any(|segment| segment.txn_index.on_disk_count() > 0);
     let transactions = if has_ended || has_aborts { WITH_TRANSACTIONS } else { 0 };
-    let checksums = if has_aborts && stores_checksums { WITH_ABORT_CHECKSUMS } else { 0 };
-    out.push(transactions | checksums | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
+    let checksums = if has_aborts && holes.is_some() { WITH_ABORT_CHECKSUMS } else { 0 };
+    let holes = holes.filter(|holes| !holes.is_empty());
+    let flags = transactions | checksums | if holes.is_some() { WITH_HOLES } else { 0 };
+    out.push(flags | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
     if let Some(producers) = producers {
         producers.encode(out);
     }
@@ -206,6 +213,10 @@ fn put_partition(
                 put_u32(out, segment.txn_index.checksum());
             }
         }
+    }
+    if let Some(holes) = holes {
+        put_len(out, holes.len());
+        holes.into_iter().for_each(|hole| put_i64(out, hole));
     }
 }
 
@@ -267,7 +278,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
         epochs.push(EpochEntry { epoch: reader.read_i32()?, start_offset: reader.read_i64()? });
     }
     let kind = *reader.read_bytes(1)?.first()?;
-    let mut producers = match kind & !(WITH_TRANSACTIONS | WITH_ABORT_CHECKSUMS) {
+    let mut producers = match kind & !(WITH_TRANSACTIONS | WITH_ABORT_CHECKSUMS | WITH_HOLES) {
         WITHOUT_PRODUCERS => None,
         WITH_PRODUCERS => Some(ProducerState::decode(reader, Encoding::Full)?),
         _ => Some(ProducerState::decode(reader, Encoding::BatchesOnly)?),
@@ -283,6 +294,8 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
             segment.txn_index = Index::listed(count, checksum);
         }
     }
+    let hole_count = if kind & WITH_HOLES == 0 { 0 } else { reader.read_u32()? };
+    let holes = (0..hole_count).map(|_| reader.read_i64()).collect::<Option<_>>()?;
     Some(PartitionCheckpoint {
         partition,
         topic_id,
@@ -294,6 +307,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
         segments,
         epochs: EpochCache::from_entries(epochs),
         producers,
+        holes,
     })
 }
 

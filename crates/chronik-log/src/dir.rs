@@ -70,8 +70,8 @@ pub(crate) struct Shared {
     pub(crate) placement: Placement,
     /// Held while a log's config is replaced.
     pub(crate) synced_topics: Mutex<SyncedTopics>,
-    /// See [`LogManager::store_abort_checksums`](crate::LogManager::store_abort_checksums).
-    pub(crate) stores_abort_checksums: AtomicBool,
+    /// See [`LogManager::extend_checkpoints`](crate::LogManager::extend_checkpoints).
+    pub(crate) extends_checkpoints: AtomicBool,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
@@ -103,7 +103,7 @@ impl Shared {
             set_aside: SetAside::default(),
             placement,
             synced_topics: Mutex::default(),
-            stores_abort_checksums: AtomicBool::new(false),
+            extends_checkpoints: AtomicBool::new(false),
             has_lost_records: AtomicBool::new(false),
             next_file_generation: AtomicU64::new(0),
             renamed_count: AtomicU64::new(0),

@@ -499,6 +499,8 @@ impl Log {
         if kept.len() < holes.len() {
             self.write_hole_file(&kept)?;
             *holes = kept;
+            drop(holes);
+            self.mark_changed();
         }
         Ok(())
     }

@@ -108,9 +108,9 @@ impl LogManager {
         self.holds_deletions.load(Ordering::Acquire)
     }
 
-    /// Makes checkpoints include the checksums of transaction indexes. Call it once no node can return to 0.6.0.
-    pub fn store_abort_checksums(&self) {
-        self.shared.stores_abort_checksums.store(true, Ordering::Release);
+    /// Makes checkpoints include the checksums of transaction indexes, and the holes. Call it once no node can return to 0.6.0.
+    pub fn extend_checkpoints(&self) {
+        self.shared.extends_checkpoints.store(true, Ordering::Release);
     }
 
     /// The partition's log, if there is one.

@@ -73,8 +73,10 @@ impl Log {
             self.remove_holes_from(offset.get())?;
             return Ok(true);
         }
+        // The scrub covers only committed batches by itself.
+        let suspect = |_: &LogError| self.report_suspected_corruption(Offset(offset.get() - 1));
         let Some(NewEnd { segment: mut last, file, end_bytes, end_offset }) =
-            self.find_new_end(offset.get())?
+            self.find_new_end(offset.get()).inspect_err(suspect)?
         else {
             // No batch is left.
             self.clear(&mut writer, now, log_start_offset.get())?;
@@ -83,7 +85,7 @@ impl Log {
         };
         // Rebuild the producer state before changing anything. A truncated log with the old state would treat retries
         // of the removed batches as duplicates.
-        let producers = self.producers_at(&mut writer, end_offset)?;
+        let producers = self.producers_at(&mut writer, end_offset).inspect_err(suspect)?;
         // This entry also covers the appends after the truncation.
         writer.journal_generation = Some(self.write_journal_entry(JournalEntryKind::Truncate, end_offset)?);
         let removed_segments = {

@@ -7,6 +7,7 @@
 //! file records the offset, because the next checkpoint accepts the remaining segments as complete.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use chronik_disk::DirEntry;
 
@@ -28,7 +29,8 @@ impl Recovery<'_> {
         let anywhere = || vec![0, offsets.log_start];
         let recorded =
             self.hole_file.as_deref().map(|contents| holes::parse(contents).unwrap_or_else(anywhere));
-        let recorded: BTreeSet<i64> = recorded.into_iter().flatten().collect();
+        let mut recorded: BTreeSet<i64> = recorded.into_iter().flatten().collect();
+        recorded.extend(self.checkpointed_holes(segments));
         let mut found = std::mem::take(&mut self.lost_from);
         let mut missing: BTreeSet<i64> = self.missing_segments(segments).into_iter().collect();
         missing.extend(self.missing_indexed_segments(segments));
@@ -62,6 +64,20 @@ impl Recovery<'_> {
         let holes: Vec<i64> = found.range(..offsets.log_end).copied().collect();
         self.write_hole_file(&holes)?;
         Ok(holes)
+    }
+
+    /// The holes in the checkpoint that no segment has filled since. The `hole` file may be deleted or corrupt.
+    fn checkpointed_holes(&self, segments: &[Segment]) -> Vec<i64> {
+        let Some(checkpoint) = self.prior.checkpoint.as_ref().filter(|it| !it.holes.is_empty()) else {
+            return Vec::new();
+        };
+        // The next checkpoint may be written before the metadata format is known.
+        self.dir.shared.extends_checkpoints.store(true, Ordering::Release);
+        let is_open = |hole: &i64| {
+            *hole < self.truncation_offset().unwrap_or(i64::MAX)
+                && !segments.iter().any(|it| (it.base_offset..it.next_offset).contains(hole))
+        };
+        checkpoint.holes.iter().copied().filter(is_open).collect()
     }
 
     pub(super) fn read_hole_file(&mut self, entries: &[DirEntry]) -> Result<(), LogError> {

@@ -61,6 +61,20 @@ fn a_log_that_lost_its_first_segment_reports_its_former_start() {
 }
 
 #[test]
+fn hole_outlasts_the_deletion_of_its_file() {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 40);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let hole = bases(&node.disk)[1];
+    node.disk.remove_file(&segment(hole, "log")).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    node.manager.extend_checkpoints();
+    node.manager.shutdown(now_at(0)).unwrap();
+    node.disk.remove_file(&partition_dir().join("hole")).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset(hole)));
+}
+
+#[test]
 fn segments_after_lost_data_are_set_aside() {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);

@@ -188,6 +188,19 @@ fn a_segment_without_index_entries_is_scrubbed_to_its_end() {
     }
 }
 
+#[test]
+fn corruption_that_blocks_a_truncation_is_found_although_it_is_not_committed() {
+    let node = replica();
+    let (log, end) = (node.log(), i64::from(BATCH_COUNT));
+    (BATCH_COUNT..BATCH_COUNT + 2).for_each(|at| drop(append(&log, idempotent(1, 0, at, &[b"late"])).unwrap()));
+    let path = segment(*bases(&node.disk).iter().rfind(|base| **base <= end).unwrap(), "log");
+    let position = *starts(&node, &path).iter().nth_back(2).unwrap();
+    node.disk.corrupt_reversibly(&path, position + 10, 0x10).unwrap();
+    let (mut scrubber, mut now_ms) = (Scrubber::new(node.manager.clone(), scrubbing()), 0);
+    assert!(log.truncate_to(now_at(0), Offset(end + 1)).is_err());
+    assert_eq!(pass(&mut scrubber, &mut now_ms)[0].offset, Offset(end));
+}
+
 /// A failed read triggers an early check. A reader can also report suspected corruption itself.
 #[test]
 fn corruption_reports_from_readers_are_checked_immediately() {
