@@ -154,7 +154,9 @@ impl Node {
 impl World {
     /// Whether this node may lose such data now.
     pub(super) fn admits(&mut self, node: usize, scope: Scope) -> bool {
-        if self.admits_power_losses() && scope == Scope::Unsynced {
+        if self.is_witness(node) {
+            return false;
+        } else if self.admits_power_losses() && scope == Scope::Unsynced {
             return true;
         }
         let others = || self.nodes.iter().filter(|other| position(other.id) != node);

@@ -58,6 +58,7 @@ impl World {
     /// Returns whether the fault took effect immediately. Disk faults that take effect later are counted then.
     fn apply_fault(&mut self, fault: Fault, node: usize) -> bool {
         match fault {
+            Fault::CrashInWrite | Fault::DiskFull if self.is_witness(node) => return false,
             Fault::Crash => return self.kill(node),
             Fault::CrashAll => {
                 let killed_count = (0..self.plan.node_count).filter(|node| self.kill(*node)).count();
@@ -180,7 +181,7 @@ impl World {
 
     /// Kills the node's process, if it is running, and schedules a restart.
     pub(super) fn kill(&mut self, node: usize) -> bool {
-        if self.nodes[node].process.is_none() {
+        if self.nodes[node].process.is_none() || self.is_witness(node) {
             return false;
         }
         self.end(node, Crash::Process);
@@ -191,7 +192,7 @@ impl World {
 
     /// Cuts a machine's power, and schedules a restart.
     fn lose_power(&mut self, node: usize) {
-        if self.nodes[node].membership.is_gone() {
+        if self.nodes[node].membership.is_gone() || self.is_witness(node) {
             return;
         }
         let seed = self.rng.next_u64();
@@ -210,6 +211,9 @@ impl World {
 
     /// Starts a graceful shutdown, if the process is serving. The process restarts later.
     pub(super) fn request_shutdown(&mut self, node: usize) -> bool {
+        if self.is_witness(node) {
+            return false;
+        }
         let now = chronik_broker::Clock::now(&self.nodes[node].clock);
         let Some(process) = self.nodes[node].process.as_mut() else { return false };
         if process.shutdown.is_some() || !process.startup.is_serving() {

@@ -58,14 +58,15 @@ impl Checkers {
         let mut items = Items::default();
         for (key, _) in self.partition_states().filter(|(key, _)| self.is_declared(*key)) {
             for node in nodes {
-                self.add_stored(&mut items, node, key);
+                self.add_stored(&mut items, node, key, true);
             }
         }
         items
     }
 
-    fn add_stored(&self, items: &mut Items, node: &Node, key: PartitionKey) {
-        for path in segments(&node.disk, &format!("{}-{}", self.topic_name(key), key.partition)) {
+    fn add_stored(&self, items: &mut Items, node: &Node, key: PartitionKey, with_log: bool) {
+        let name = format!("{}-{}", self.topic_name(key), key.partition);
+        for path in segments(&node.disk, &name).into_iter().filter(|_| with_log) {
             items.add(key, &contents(&node.disk, &path));
         }
         for dir in LOG_DIRS.map(Path::new) {
@@ -76,7 +77,18 @@ impl Checkers {
 
     /// Compares the disks with what they had before a fault.
     pub(in crate::cluster) fn records_destroyed(&mut self, before: Items, nodes: &[Node]) {
-        let after = self.stored_records(nodes);
+        let mut after = Items::default();
+        for (key, _) in self.partition_states().filter(|(key, _)| self.is_declared(*key)) {
+            // Without its topic id, nothing proves whose records a log has.
+            let name = format!("{}-{}", self.topic_name(key), key.partition);
+            for node in nodes {
+                let has_id = |dir| {
+                    let text = contents(&node.disk, &Path::new(dir).join(&name).join("partition.metadata"));
+                    String::from_utf8_lossy(&text).contains(&key.topic.to_string())
+                };
+                self.add_stored(&mut after, node, key, LOG_DIRS.into_iter().any(has_id));
+            }
+        }
         self.survivors.destroyed.0.extend(before.0.difference(&after.0));
     }
 
@@ -102,19 +114,24 @@ impl Checkers {
         let at_offset: BTreeMap<_, _> = scan.runs.iter().map(|run| (run.offset, run.first)).collect();
         let served: BTreeSet<_> = at_offset.values().copied().collect();
         let set_aside = set_aside_records(nodes, key);
-        if let Some((offset, value)) = set_aside.iter().find(|(offset, it)| at_offset.get(offset) == Some(it)) {
+        let writes = self.writes_to(key);
+        // A retry may have stored a record again, even at the same offset.
+        let is_needless = |(offset, value): &&(i64, Value)| {
+            let mut attempts = writes.iter().filter(|(call, it)| it.first == *value && call.outcome != Outcome::Refusal);
+            at_offset.get(offset) == Some(value) && attempts.nth(1).is_none()
+        };
+        if let Some((offset, value)) = set_aside.iter().find(is_needless) {
             return Some(format!("{value} is set aside, although it is served at offset {offset}"));
         }
         let is_reported = !set_aside.is_empty() || self.survivors.reported.contains(&key);
         let mut kept = Items(set_aside.iter().map(|(_, value)| (key, Item::Record(*value))).collect());
         // A node that has left the cluster has taken its records along.
         for node in nodes.iter().filter(|node| node.membership.is_gone()) {
-            self.add_stored(&mut kept, node, key);
+            self.add_stored(&mut kept, node, key, true);
         }
         let destroyed = &self.survivors.destroyed.0;
         let has_lost_marker = destroyed.iter().any(|it| matches!(it, (other, Item::Marker(..)) if *other == key));
         let commits = self.commit_outcomes();
-        let writes = self.writes_to(key);
         writes.iter().filter(|(call, _)| call.outcome == Outcome::Success).find_map(|&(call, write)| {
             let (value, item) = (write.first, (key, Item::Record(write.first)));
             if let Delivery::Transactional(number) = write.delivery {

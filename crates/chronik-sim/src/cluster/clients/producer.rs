@@ -40,7 +40,7 @@ struct Batch {
     created_at_ms: u64,
     /// The token of its request, if it is in flight.
     sent: Option<u64>,
-    /// Only a planted bug repeats a batch with `acks=1`, and it does so without the client's knowledge.
+    /// With `acks=1`, only a planted bug repeats a batch, and it does so without the client's knowledge.
     was_sent: bool,
 }
 
@@ -269,7 +269,10 @@ impl Producer {
             let in_flight_max =
                 if queue.is_known || self.is_pipelining && first == 0 { self.in_flight_max } else { 1 };
             for position in first..queue.batches.len().min(in_flight_max) {
-                let Some(batch) = queue.batches.get_mut(position) else { break };
+                // Like the Java client and librdkafka, it retries only its earliest batch.
+                let Some(batch) = queue.batches.get_mut(position).filter(|it| position == 0 || !it.was_sent) else {
+                    break;
+                };
                 let token = self.next_token;
                 self.next_token += 1;
                 batch.sent = Some(token);

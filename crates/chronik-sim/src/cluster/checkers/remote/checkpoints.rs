@@ -42,24 +42,6 @@ impl Checkers {
         }
     }
 
-    /// Records an object that a clone has written, if it is a checkpoint.
-    pub(in crate::cluster) fn clone_wrote(&mut self, store: &MemoryBucket, key: &str) {
-        if let Some(id) = CheckpointId::parse(key)
-            && let Some(bytes) = store.objects().get(key).cloned()
-            && let Ok(Checkpoint { image, .. }) = Checkpoint::decode(key, &bytes)
-        {
-            self.remote.clone_checkpoint = Some((id, image));
-        }
-    }
-
-    /// The end of the records that `image` has adopted from a clone's checkpoint, while that is the newest one.
-    fn adopted_end(&self, image: &MetadataImage, key: PartitionKey) -> Option<i64> {
-        let (id, checkpoint) = self.remote.clone_checkpoint.as_ref()?;
-        let is_newest = self.remote.checkpoints.keys().next_back().is_none_or(|own| own <= id);
-        let (theirs, ours) = (checkpoint.remote_head(key)?, image.remote_head(key)?);
-        is_newest.then(|| theirs.end_offset().min(ours.end_offset()))
-    }
-
     /// Checks that neither a retained checkpoint nor a current head needed these objects.
     pub(in crate::cluster) fn objects_deleted(&mut self, store: &MemoryBucket, keys: &[String]) {
         let checkpoints = &mut self.remote.checkpoints;
@@ -112,7 +94,6 @@ impl Checkers {
         for node in nodes {
             for log in node.process.iter().flat_map(|process| process.logs.logs()) {
                 let key = PartitionKey { topic_id: log.topic_id(), index: log.topic_partition().partition };
-                let adopted_end = self.adopted_end(&image, key).unwrap_or(0);
                 let uploads = self.remote.uploads.entry(key.into()).or_default();
                 uploads.log_end_offset = uploads.log_end_offset.max(log.log_end_offset().get());
                 // A replica whose disk has lost its first segment fetches it again.
@@ -120,7 +101,7 @@ impl Checkers {
                 let head = checkpoint.as_ref().and_then(|checkpoint| checkpoint.remote_head(key));
                 // An undeleted topic begins with the objects of the deleted one.
                 let end =
-                    head.map_or(0, |head| head.end_offset()).max(uploads.inherited_end).max(adopted_end);
+                    head.map_or(0, |head| head.end_offset()).max(uploads.inherited_end);
                 if log.config().is_tiered
                     && end.max(uploads.lost_before) < local_start
                     && image.topic_by_id(key.topic_id).is_some()

@@ -79,8 +79,6 @@ pub(in crate::cluster) struct RemoteHistory {
     uploads: BTreeMap<PartitionKey, Uploads>,
     /// The retained checkpoints.
     checkpoints: BTreeMap<CheckpointId, Arc<MetadataImage>>,
-    /// The last checkpoint of a clone, whose uploads this cluster may adopt.
-    clone_checkpoint: Option<(CheckpointId, MetadataImage)>,
     /// The checkpoint that this cluster was restored from, until it is compared with the cluster.
     restored_from: Option<Arc<MetadataImage>>,
 }

@@ -100,17 +100,8 @@ impl Checkers {
         }
         // A leader that has lost a marker and skipped its transaction cannot end it for its followers (ADR 61).
         let lacks_marker = |offset| !self.is_guaranteed(key) && follows_leader_without(nodes, log, offset);
-        // The cluster may adopt the marker that a clone has uploaded, although a replica has its own with that outcome.
-        let cloned =
-            self.remote.clone_checkpoint.as_ref().and_then(|(_, image)| image.remote_head(key.into()));
-        let (cloned_end, mut adopted) = (cloned.map_or(0, |head| head.end_offset()), Vec::new());
         let differs = records.iter().find_map(|(offset, record)| {
             let uploaded = uploads.records.get(offset).filter(|uploaded| *uploaded != record)?;
-            if *offset < cloned_end && uploaded.is_control && record.is_control && uploaded.key == record.key
-            {
-                adopted.push(*offset);
-                return None;
-            }
             if (Record { is_aborted: record.is_aborted, ..uploaded.clone() }) == *record
                 && lacks_marker(Offset(*offset))
             {
@@ -120,14 +111,6 @@ impl Checkers {
         });
         let end = uploads.contents.objects(start).last().map_or(0, |last| last.span.end_offset);
         let open = log.first_unstable_offset().filter(|first| first.get() < end && !lacks_marker(*first));
-        for marker in stored.iter_mut().filter(|batch| adopted.contains(&batch.base_offset)) {
-            // Replicas are compared as if they had the uploaded one.
-            let uploaded =
-                uploads.contents.objects(start).flat_map(|it| BatchIter::new(&it.batches).flatten());
-            for batch in uploaded.filter(|it| it.header.base_offset.get() == marker.base_offset) {
-                marker.bytes = batch.bytes.to_vec();
-            }
-        }
         let open =
             open.map(|first| format!("is uploaded up to {end}, but has an open transaction at {first}"));
         if let Some(text) = differs.or(open) {

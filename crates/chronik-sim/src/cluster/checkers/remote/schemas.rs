@@ -45,12 +45,6 @@ impl Checkers {
         if let Some((offset, needed)) =
             uploads.schemas_before.range(..end).next_back().filter(|(_, it)| uploaded < **it)
         {
-            let cloned = self.remote.clone_checkpoint.as_ref().and_then(|(_, it)| it.remote_head(key.into()));
-            let contents = image.remote_head(key.into()).map(|head| &head.contents);
-            // The cluster has not written the offsets that a clone has uploaded.
-            if cloned.is_some_and(|head| Some(&head.contents) == contents) {
-                return;
-            }
             let name = self.name_of(key);
             let text = format!(
                 "{name} offset {offset} follows {needed} schemas, but is uploaded with only {uploaded}"

@@ -4,6 +4,7 @@ use chronik_remote::checkpoint::CheckpointId;
 
 use crate::cluster::checkers::{Rule, is_checkpoint};
 use crate::cluster::event::Event;
+use crate::cluster::node::Node;
 use crate::cluster::plan::Plan;
 use crate::cluster::planted_bugs::PlantedBug;
 use crate::cluster::remote::OperatorPlan;
@@ -33,6 +34,13 @@ impl World {
         if is_outdated && CheckpointId::last_noted(&*self.checkers.newest_checkpoint()?)? <= clone.copied_at {
             return None;
         }
+        let is_stable = |(at, node): &(usize, &Node)| {
+            node.serving().is_some_and(|it| it.shutdown.is_none())
+                && node.damages.is_empty()
+                && !node.is_excused(self.now_ms)
+                && self.plan.removal.is_none_or(|it| it.node != *at)
+        };
+        self.operator.witness = Some(self.nodes.iter().enumerate().find(is_stable)?.0);
         clone.world.run_until(self.now_ms);
         clone.is_running = true;
         for (node, original) in self.nodes.iter().enumerate() {
@@ -40,6 +48,12 @@ impl World {
             clone.world.at(self.now_ms, Event::Start { node });
         }
         Some(())
+    }
+
+    /// Whether a node must keep running, because it knows that the original was alive when its clone started. If all
+    /// nodes restarted, they would take the clone's checkpoint for their own.
+    pub(in crate::cluster) fn is_witness(&self, node: usize) -> bool {
+        self.operator.witness == Some(node) && !self.is_healed
     }
 
     fn copy_disks(&self) -> Self {
@@ -95,7 +109,6 @@ impl World {
                     self.checkers.clone_deleted(&self.bucket.store, &keys, clone.is_outdated);
                 }
                 Operation::Put { key, .. } => {
-                    self.checkers.clone_wrote(&self.bucket.store, &key);
                     has_checkpoint |= is_checkpoint(&key);
                 }
                 _ => {}

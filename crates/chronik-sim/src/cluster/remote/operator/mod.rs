@@ -28,6 +28,8 @@ pub(in crate::cluster) struct Operator {
     began_at_ms: Option<u64>,
     pub(in crate::cluster) mistake: mistakes::Progress,
     clone: Option<Box<clone::ClusterClone>>,
+    /// See [`World::is_witness`].
+    witness: Option<usize>,
     undelete: undelete::Step,
 }
 
