@@ -74,7 +74,7 @@ impl Verdict<'_> {
             (Absence::Unknown, None) => was_dropped || self.may_have_gaps,
             // Each leader adopts the uploaded records.
             (Absence::Unknown, Some(Some(uploaded))) if uploaded == epoch => self.found_end <= offset,
-            (Absence::Unknown, Some(Some(uploaded))) if epoch < uploaded || !self.is_compacted => {
+            (Absence::Unknown, Some(Some(_))) if !self.is_compacted => {
                 was_dropped || offset < self.evidence.committed_end
             }
             (Absence::Unknown, Some(_)) => was_dropped || self.found_end <= offset,
@@ -128,7 +128,9 @@ impl Partitions {
         });
         let (filling, mut earlier) = (self.logs.dirs().filling(), self.set_aside_jobs.progress.lock());
         let mut remaining = BTreeMap::new();
-        for file in self.logs.set_aside_files().iter().filter(|file| file.is_pending) {
+        let offline = self.logs.dirs().offline();
+        let is_online = |file: &SetAsideFile| offline.iter().all(|(dir, _)| *dir != file.log_dir);
+        for file in self.logs.set_aside_files().iter().filter(|file| file.is_pending && is_online(file)) {
             let (path, image) = (file.path(), self.cluster.metadata.image());
             let name =
                 TopicPartition { topic: set_aside_topic(&image, file).into(), partition: file.partition };

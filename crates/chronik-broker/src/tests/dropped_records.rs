@@ -238,7 +238,7 @@ fn records_after_a_hole_are_kept_until_they_are_fetched_again_or_known_to_be_unc
 
 #[test]
 fn records_that_the_leader_has_compacted_away_are_not_lost_unless_it_had_gaps() {
-    for (has_gaps, lost) in [(false, vec![]), (true, vec![1, 2, 3])] {
+    for (has_gaps, lost) in [(false, vec![]), (true, vec![1, 2, 3, 4, 5])] {
         let fixture = started();
         let topic = ConfigResource::Topic("shared".into());
         apply(&fixture, vec![SetConfig::new(&topic, "cleanup.policy", Some("compact".to_owned())).into()]);
@@ -249,12 +249,9 @@ fn records_that_the_leader_has_compacted_away_are_not_lost_unless_it_had_gaps() 
             0
         );
         assert_eq!(on_disk(&fixture).len(), 6);
-        let first = as_stored(batch("value"), 0, 1);
-        respond(&fixture, LeaderResponse { records: first, has_gaps, ..empty_response(0, 0, 6) });
-        assert_eq!(
-            respond(&fixture, LeaderResponse { records: records(4..6), ..empty_response(0, 1, 6) }),
-            6
-        );
+        respond(&fixture, LeaderResponse { records: records(0..1), has_gaps, ..empty_response(0, 0, 8) });
+        let records = as_stored(batch("value"), 7, 2);
+        assert_eq!(respond(&fixture, LeaderResponse { records, ..empty_response(0, 1, 8) }), 8);
         assert_eq!(settled(&fixture), lost);
     }
 }

@@ -20,7 +20,7 @@ pub enum Absence {
     Unknown,
     /// The log has other records, or none, from this offset on.
     DivergedAt(Offset),
-    /// The log continues the batch's history, so it has a gap there or is compacted.
+    /// The log has later records but none of another epoch there, so it has a gap or is compacted.
     Skipped,
 }
 
@@ -68,7 +68,8 @@ impl LogManager {
         for offsets in [file.offsets.start..lost.start, lost.end..file.offsets.end] {
             if !offsets.is_empty() && file.evidence.is_some() {
                 let part = SetAsideFile { offsets, ..file.clone() };
-                dir.add_set_aside(&file.path(), part, |disk, from, to| disk.hard_link(from, to))?;
+                // These records are not lost, so a failure must not delay the report of the others.
+                drop(dir.add_set_aside(&file.path(), part, |disk, from, to| disk.hard_link(from, to)));
             }
         }
         dir.sync_entries()?;
@@ -158,12 +159,12 @@ impl HeaderCursor<'_> {
             }
             None => own.base_offset <= offset && own.partition_leader_epoch <= epoch,
         };
-        if self.seek(offset.get())?.is_some_and(is_same) {
+        let own = self.seek(offset.get())?;
+        if own.is_some_and(is_same) {
             return Ok(None);
         }
-        let own_epoch = log.epoch_before(Offset(offset.get().saturating_add(1)));
-        // A log does not learn of the start of an epoch that was compacted away before it was copied.
-        let continues = own_epoch == Some(epoch) || is_compacted && own_epoch < Some(epoch);
+        // The epoch cache is no proof: it does not know where an epoch began among offsets that the log never had.
+        let continues = own.is_none_or(|own| offset < own.base_offset || own.partition_leader_epoch == epoch);
         let end = log.log_end_offset();
         Ok(Some(if offset < end && continues {
             Absence::Skipped
