@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from verified_load import leader_of
 
 import wire
 from checks import expect
-from cluster import Cluster, Node, await_same_segments, create_topics, eventually
+from cluster import Cluster, Node, await_same_segments, create_topics, eventually, reassign
 
 pytestmark = [
     pytest.mark.suite("cluster-replication", processes=4),
@@ -174,6 +175,63 @@ def test_pending_records_are_printed_and_discarded_only_on_request(binary: Path)
         expect("the values", [it["value"] for it in printed], ["dropped"])
         chronik.text("set-aside", "discard", *selection, "--pending", "--yes")
         expect("the files", list(first.data_dir.glob("set-aside*")), [])
+
+
+def test_replaced_replica_reports_only_its_lost_records_and_their_transaction_keeps_its_outcome(binary: Path) -> None:
+    with Cluster(binary) as cluster:
+        leader = start_with_topic(cluster, 2)
+        chronik = Tool(binary, cluster.bootstrap)
+        chronik.text("topic", "alter", TOPIC, "min.insync.replicas=1", "--yes")
+        chronik.text("produce", TOPIC, "replicated")
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "writer"})
+        producer.init_transactions(60)
+        transact(producer, b"first half")
+        follower = next(it for it in cluster.nodes if it is not leader and it.segment_files(TOPIC, 0))
+        other = next(it for it in cluster.nodes if it not in (leader, follower))
+        follower.stop()
+        producer.produce(TOPIC, b"second half")
+        producer.commit_transaction(60)
+
+        def values() -> list[str]:
+            return [it["value"] for it in chronik.json_lines("consume", TOPIC, "--from", "start")]
+
+        eventually("the marker is written", lambda: len(values()) == 3)
+        leader.stop()
+        elect_uncleanly(chronik, follower)
+        with follower.connect() as connection:
+            expect("the reassignment", reassign(connection, TOPIC, 0, [follower.node_id, other.node_id]), 0)
+        eventually("the replica is replaced", lambda: leader.node_id not in follower.describe(TOPIC)[0].replicas)
+        leader.spawn()
+        cluster.wait_until_ready()
+        named = f"offsets 2 to 3 of {TOPIC}-0 on node {leader.node_id}"
+        eventually("status names the records", lambda: named in chronik.run("status").stdout.decode())
+
+        printed = chronik.run("set-aside", "print", TOPIC)
+        assert f"chronik set-aside commit {TOPIC}" in printed.stderr.decode()
+        chronik.text("set-aside", "commit", TOPIC, "--dry-run")
+        assert b"open transaction" in chronik.run("consume", TOPIC, "--from", "start").stderr
+        chronik.text("set-aside", "commit", TOPIC, "--yes")
+        chronik.text("produce", TOPIC, "--format", "json", given=printed.stdout)
+        chronik.text("set-aside", "discard", TOPIC, "--yes")
+        expect("the committed records", values(), ["replicated", "first half", "second half"])
+        chronik.text("status", "--wait", "1m")
+
+
+def test_stray_directory_is_named_until_it_is_deleted(binary: Path) -> None:
+    with Cluster(binary) as cluster:
+        node = start_with_topic(cluster, 3)
+        chronik = Tool(binary, cluster.bootstrap)
+        chronik.text("produce", TOPIC, "replicated")
+        node.stop()
+        stray = node.data_dir / f"{TOPIC}-0.{'0' * 32}-stray"
+        shutil.copytree(node.data_dir / f"{TOPIC}-0", stray)
+        node.spawn()
+        cluster.wait_until_ready()
+        assert stray.name in chronik.text("status", "--wait", "1m")
+        assert stray.name in chronik.text("doctor", "data")
+        assert stray.name.encode() in chronik.run("set-aside", "list").stderr
+        shutil.rmtree(stray)
+        assert "stray" not in chronik.text("status")
 
 
 @pytest.mark.parametrize("lost", [([0], [0], [0, 1, 2]), ([1], [1], [3])], ids=["oldest", "different"])

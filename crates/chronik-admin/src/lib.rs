@@ -112,7 +112,7 @@ pub use remote_status::{
     BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,
     RemoteStatus, RemoteSummary,
 };
-pub use set_aside::{SetAside, SetAsideFile, SetAsideReader};
+pub use set_aside::{SetAside, SetAsideFile, SetAsideReader, StrayDirectory, find_split_commits};
 pub use share_member::{Acknowledgement, ShareMember};
 pub use snapshot::{Retention, Snapshot, TopicSettings};
 pub use standings::{Handover, NodeStanding, Ranking, StayingLeader, alter_standing};
@@ -124,9 +124,9 @@ pub use text::{counted, format_span, parse_integer, shell_quote, similar_name, w
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, add_tiers, describe_topics, summarize_topics};
 pub use transactions::{
-    ActiveProducer, Transaction, TransactionPartitions, abort_transaction, describe_producers,
-    describe_transaction, find_hanging, list_transactions, owning_transaction, terminate_transaction,
-    validate_abort, validate_termination,
+    ActiveProducer, Transaction, TransactionPartitions, abort_transaction, commit_transaction,
+    describe_producers, describe_transaction, find_hanging, list_transactions, owning_transaction,
+    terminate_transaction, validate_abort, validate_termination,
 };
 pub use undelete::{DeletedTopicSummary, deleted_topics, undelete_topic};
 pub use update::{SnapshotUpdate, UpdateScope};

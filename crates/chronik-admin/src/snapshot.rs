@@ -20,7 +20,7 @@ use crate::links::mirror_links;
 use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
 use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
 use crate::remote_status::RemoteStatus;
-use crate::set_aside::{SetAside, SetAsideFile};
+use crate::set_aside::{SetAside, SetAsideFile, StrayDirectory};
 use crate::standings::{Ranking, standings};
 use crate::upgrade::Versions;
 
@@ -73,6 +73,8 @@ pub struct Snapshot {
     pub losses: Vec<Finding>,
     /// The records that the responding nodes have set aside.
     pub set_aside: Vec<SetAsideFile>,
+    /// The stray directories of those nodes.
+    pub stray_directories: Vec<StrayDirectory>,
     /// The data format and the nodes' builds. Kafka has none.
     pub versions: Option<Versions>,
     /// The nodes' standings and the topics' preferred racks. Kafka has none.
@@ -149,8 +151,10 @@ impl Snapshot {
         let dedicated_controllers =
             quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
         let responding = disks.iter().filter(|(_, disks)| disks.is_ok()).map(|(node, _)| *node);
+        let set_aside = SetAside::fetch(client, responding.clone(), "", deadline);
         let mut snapshot = Self {
-            set_aside: SetAside::fetch(client, responding.clone(), "", deadline).files,
+            set_aside: set_aside.files,
+            stray_directories: set_aside.stray_directories,
             mirrors: mirror_links(client, responding, deadline),
             fenced,
             dedicated_controllers,

@@ -71,6 +71,21 @@ pub(super) fn check_set_aside(snapshot: &Snapshot) -> Vec<Finding> {
     vec![Finding::error(CHECK, sentence).advise(advice).about(Subject::Topic(first.topic.clone()))]
 }
 
+/// Reports the directories with records that no replica uses. Their lost records are also set aside.
+pub(super) fn check_stray(snapshot: &Snapshot) -> Vec<Finding> {
+    let findings =
+        snapshot.stray_directories.chunk_by(|one, other| one.node == other.node).filter_map(|dirs| {
+            let (node, paths) = (dirs.first()?.node, dirs.iter().map(|it| &it.path).collect::<Vec<_>>());
+            let sentence = format!(
+                "node {node} has records that belong to none of its replicas: {}",
+                abbreviated_list(&paths)
+            );
+            let advice = "delete these directories on the node, unless you need their records";
+            Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(node)))
+        });
+    findings.collect()
+}
+
 impl Snapshot {
     /// Reads the permanent losses from the metrics of the nodes that serve them promptly. `doctor` reports the others.
     pub fn find_losses(&mut self, client: &Client, deadline: Deadline) {

@@ -120,6 +120,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         partitions::check_online,
         data::check_missing,
         data::check_set_aside,
+        data::check_stray,
         partitions::check_writable,
         partitions::check_under_replicated,
         disks::check,

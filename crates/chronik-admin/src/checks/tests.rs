@@ -88,6 +88,16 @@ fn offline_node_and_its_effects_are_reported() {
 }
 
 #[test]
+fn stray_directory_is_a_warning_that_names_it() {
+    let mut snapshot = cluster(&[1, 2, 3], &["orders 2 1,2,3/1,2,3"]);
+    let path = "/data/orders-0.00ff-stray".to_owned();
+    snapshot.stray_directories = vec![crate::StrayDirectory { node: 2, path, size_bytes: 1 }];
+    let wanted = "node 2 has records that belong to none of its replicas: /data/orders-0.00ff-stray";
+    assert_eq!(sentences(&snapshot), [wanted]);
+    assert!(Overview::new(&snapshot).is_well);
+}
+
+#[test]
 fn missing_log_of_the_last_in_sync_replica_is_named_with_both_remedies() {
     let mut snapshot = cluster(&[1, 2, 3], &["orders 2 1,2,3/"]);
     assert_eq!(sentences(&snapshot), ["orders-0 is offline: the log of its last in-sync replica is missing"]);

@@ -1,6 +1,7 @@
 //! Lists and discards the records that replicas have set aside after a data loss.
 
 mod reader;
+mod transactions;
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use crate::snapshot::fenced;
 use crate::text::abbreviated_list;
 
 pub use reader::SetAsideReader;
+pub use transactions::find_split_commits;
 
 /// A node's file with set-aside records.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -36,11 +38,25 @@ pub struct SetAsideFile {
     pub path: String,
 }
 
+/// A node's directory with records that belongs to none of its replicas.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct StrayDirectory {
+    /// The node.
+    pub node: i32,
+    /// The path on the node.
+    pub path: String,
+    /// The size of its segments.
+    pub size_bytes: u64,
+}
+
 /// The set-aside records of a cluster.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct SetAside {
     /// The files, in order.
     pub files: Vec<SetAsideFile>,
+    /// The stray directories, in order. A list of one topic has none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stray_directories: Vec<StrayDirectory>,
     /// Why there may be further files.
     pub missing: Vec<String>,
 }
@@ -89,7 +105,14 @@ impl SetAside {
                     found
                         .missing
                         .extend(error.or(response.incomplete_reason).map(|it| format!("node {node}: {it}")));
-                    found.files.extend(response.files.into_iter().map(|file| SetAsideFile {
+                    let (strays, files): (Vec<_>, Vec<_>) =
+                        response.files.into_iter().partition(|it| it.start_offset < 0);
+                    found.stray_directories.extend(strays.into_iter().map(|it| StrayDirectory {
+                        node,
+                        path: it.path,
+                        size_bytes: u64::try_from(it.size_bytes).unwrap_or(0),
+                    }));
+                    found.files.extend(files.into_iter().map(|file| SetAsideFile {
                         topic: file.topic,
                         partition: file.partition_index,
                         node,
@@ -107,6 +130,7 @@ impl SetAside {
             }
         }
         found.files.sort();
+        found.stray_directories.sort();
         found
     }
 }

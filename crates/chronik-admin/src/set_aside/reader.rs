@@ -21,6 +21,13 @@ fn id_of(batch: &Batch<'_>) -> BatchId {
     (batch.header.partition_leader_epoch.get(), batch.header.base_offset.get())
 }
 
+/// Whether a control batch commits its transaction. `None` if compaction has emptied it.
+pub(super) fn is_commit_marker(batch: &Batch<'_>) -> Result<Option<bool>, BatchError> {
+    let mut markers = RecordIter::new(batch.bytes, RECORDS_INFLATED_BYTES_MAX)?;
+    let Some(marker) = markers.next_record()? else { return Ok(None) };
+    Ok(Some(ControlType::from_key(marker.key.unwrap_or_default())? == ControlType::Commit))
+}
+
 /// Reads the files of one partition.
 #[derive(Default)]
 pub struct SetAsideReader {
@@ -121,11 +128,8 @@ impl Outcomes {
             let batch = batch?;
             let producer = batch.header.producer_id.get();
             if batch.header.attributes.is_control() {
-                let mut markers = RecordIter::new(batch.bytes, RECORDS_INFLATED_BYTES_MAX)?;
                 let ended = self.open.remove(&producer).unwrap_or_default();
-                if let Some(marker) = markers.next_record()? {
-                    let is_commit =
-                        ControlType::from_key(marker.key.unwrap_or_default())? == ControlType::Commit;
+                if let Some(is_commit) = is_commit_marker(&batch)? {
                     self.is_committed.extend(ended.into_iter().map(|id| (id, is_commit)));
                 }
             } else if batch.header.attributes.is_transactional() {
@@ -137,7 +141,7 @@ impl Outcomes {
 }
 
 impl SetAsideFile {
-    fn read(
+    pub(super) fn read(
         &self,
         client: &Client,
         position: i64,
@@ -149,7 +153,7 @@ impl SetAsideFile {
         Ok(response)
     }
 
-    fn invalid(&self, error: &BatchError) -> AdminError {
+    pub(super) fn invalid(&self, error: &BatchError) -> AdminError {
         let operation = format!("cannot decode {} on node {}", self.path, self.node);
         AdminError::Rejected { operation, reason: error.to_string() }
     }

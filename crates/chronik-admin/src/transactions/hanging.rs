@@ -61,7 +61,17 @@ pub fn abort_transaction(
     producer: &ActiveProducer,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
-    write_abort_marker(client, layout, producer, producer.partition, deadline)
+    write_marker(client, layout, producer, (producer.partition, false), deadline)
+}
+
+/// Writes a commit marker instead. Only a transaction that is known to be committed may get one.
+pub fn commit_transaction(
+    client: &Client,
+    layout: &Layout,
+    producer: &ActiveProducer,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    write_marker(client, layout, producer, (producer.partition, true), deadline)
 }
 
 /// Fails if the user may not abort a transaction, and writes nothing.
@@ -72,18 +82,18 @@ pub fn validate_abort(
     deadline: Deadline,
 ) -> Result<(), AdminError> {
     // The API cannot validate, so this names a partition that does not exist.
-    match write_abort_marker(client, layout, producer, -1, deadline) {
+    match write_marker(client, layout, producer, (-1, false), deadline) {
         Err(AdminError::Rejected { .. }) => Ok(()),
         result => result,
     }
 }
 
 /// Sends the leader of the producer's partition a marker for the partition `index`.
-fn write_abort_marker(
+fn write_marker(
     client: &Client,
     layout: &Layout,
     producer: &ActiveProducer,
-    index: i32,
+    (index, commits): (i32, bool),
     deadline: Deadline,
 ) -> Result<(), AdminError> {
     let id = TopicPartition::new(producer.topic.as_str(), producer.partition);
@@ -95,17 +105,18 @@ fn write_abort_marker(
     let marker = WritableTxnMarker {
         producer_id: producer.producer_id,
         producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
-        transaction_result: false,
+        transaction_result: commits,
         topics: vec![topic],
         coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
         ..Default::default()
     };
-    let node = leader(layout, &id, "abort a transaction in")?;
+    let verb = if commits { "commit" } else { "abort" };
+    let node = leader(layout, &id, &format!("{verb} a transaction in"))?;
     let response = client.node(node, &WriteTxnMarkersRequest { markers: vec![marker] }, deadline)?;
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     topics.flat_map(|topic| &topic.partitions).try_for_each(|partition| {
         check_cluster_response(
-            format!("cannot abort the transaction in {id}"),
+            format!("cannot {verb} the transaction in {id}"),
             "ALTER",
             partition.error_code,
             None,

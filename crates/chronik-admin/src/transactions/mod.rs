@@ -8,5 +8,5 @@ pub use coordinators::{
     Transaction, TransactionPartitions, describe_transaction, list_transactions, terminate_transaction,
     validate_termination,
 };
-pub use hanging::{abort_transaction, find_hanging, owning_transaction, validate_abort};
+pub use hanging::{abort_transaction, commit_transaction, find_hanging, owning_transaction, validate_abort};
 pub use producers::{ActiveProducer, describe_producers};

@@ -1,6 +1,9 @@
-//! `set-aside`: lists, prints and discards the records that replicas have set aside.
+//! `set-aside`: lists, prints and discards the records that replicas have set aside, and applies their commit markers.
 
-use chronik_admin::{Isolation, SetAside, SetAsideFile, SetAsideReader, counted};
+use chronik_admin::{
+    ActiveProducer, Isolation, Layout, SetAside, SetAsideFile, SetAsideReader, commit_transaction, counted,
+    find_split_commits,
+};
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
@@ -44,6 +47,17 @@ pub(crate) enum Command {
         )]
         isolation_level: Option<Isolation>,
     },
+    /// Commit the hanging transactions whose commit markers are set aside.
+    #[command(
+        after_help = "This makes the records readable that the leader has kept of those transactions. 'print' has the others.\n\n\
+        Examples:\n  chronik set-aside commit orders --dry-run\n  chronik set-aside commit orders --yes"
+    )]
+    Commit {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Delete set-aside records permanently.
     #[command(
         alias = "delete",
@@ -77,7 +91,7 @@ pub(crate) struct Selection {
 impl Selection {
     /// Fails unless all nodes have responded, or the selected one has files.
     fn files(&self, session: &mut Session, verb: &str) -> Result<Vec<SetAsideFile>, CliError> {
-        let SetAside { mut files, mut missing } = session
+        let SetAside { mut files, mut missing, .. } = session
             .execute(|client, deadline| SetAside::list(client, Some(&self.topic), self.node, deadline))?;
         if !missing.is_empty() {
             if self.node.is_none() || files.is_empty() {
@@ -111,6 +125,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Print { selection, isolation_level } => {
             print(session, &selection, isolation_level.unwrap_or_default())
         }
+        Command::Commit { selection, confirmation } => commit(session, &selection, confirmation),
         Command::Discard { selection, confirmation } => discard(session, &selection, confirmation),
     }
 }
@@ -126,6 +141,9 @@ fn list(session: &mut Session, topic: Option<&str>, node: Option<i32>) -> Result
             format!("No records are set aside on node {it}.")
         }))?;
     }
+    warn(found.stray_directories.iter().map(|it| {
+        format!("node {} has the stray directory {} ({})", it.node, it.path, bytes(it.size_bytes))
+    }));
     finish(session, "cannot list all set-aside records", &found.missing, false)
 }
 
@@ -150,7 +168,64 @@ fn print(session: &mut Session, selection: &Selection, isolation: Isolation) -> 
             problems.push(format!("{} of {name} are corrupt, and were skipped", bytes(reader.corrupt_bytes)));
         }
     }
+    warn_about_split_commits(session, selection, &files);
     finish(session, "cannot print all set-aside records", &problems, false)
+}
+
+fn split_commits(
+    session: &mut Session,
+    files: &[SetAsideFile],
+) -> Result<(Layout, Vec<ActiveProducer>), CliError> {
+    let (layout, timeout) = (session.execute(Layout::fetch_all)?, session.timeout());
+    let found = session.execute(|client, _| find_split_commits(client, &layout, files, timeout))?;
+    Ok((layout, found))
+}
+
+/// The search needs a leader and further ACLs, so its failure must not prevent the command.
+fn warn_about_split_commits(session: &mut Session, selection: &Selection, files: &[SetAsideFile]) {
+    let count = split_commits(session, files).map_or(0, |(_, found)| found.len());
+    warn((0 < count).then(|| {
+        format!(
+            "the leader has the first records of {} without the marker, and will abort them; first run \
+             'chronik set-aside commit {}'",
+            counted(count, "committed transaction"),
+            selection.topic,
+        )
+    }));
+}
+
+fn commit(
+    session: &mut Session,
+    selection: &Selection,
+    confirmation: Confirmation,
+) -> Result<Exit, CliError> {
+    let files = selection.files(session, "commit the transactions in")?;
+    let (layout, changes) = split_commits(session, &files)?;
+    if changes.is_empty() {
+        note(&format!("no hanging transaction of {} has a set-aside commit marker", selection.topic));
+        return Confirmation::nothing_to_do(session);
+    }
+    let mut table = Table::new(&["TOPIC", ">PARTITION", ">PRODUCER ID", ">FIRST OFFSET"]);
+    for open in &changes {
+        let first = open.transaction_start_offset.unwrap_or_default();
+        table.row([
+            open.topic.clone(),
+            open.partition.to_string(),
+            open.producer_id.to_string(),
+            first.to_string(),
+        ]);
+    }
+    let plan = Plan { table, changes, deletes: Vec::new() };
+    confirmation.confirm_and_apply(session, &plan, |session| {
+        // A producer may have continued while the prompt was open.
+        let (_, current) = split_commits(session, &files)?;
+        let key = |it: &ActiveProducer| (it.partition, it.producer_id, it.transaction_start_offset);
+        let mut confirmed =
+            current.iter().filter(|it| plan.changes.iter().any(|planned| key(planned) == key(it)));
+        confirmed.try_for_each(|open| {
+            session.execute(|client, deadline| commit_transaction(client, &layout, open, deadline))
+        })
+    })
 }
 
 fn discard(
@@ -161,6 +236,7 @@ fn discard(
     let files = selection.files(session, "discard")?;
     let Some(first) = files.first() else { return Confirmation::nothing_to_do(session) };
     session.execute(|client, deadline| first.discard(client, true, deadline))?;
+    warn_about_split_commits(session, selection, &files);
     let plan = Plan { table: table(&files), changes: files, deletes: vec![selection.topic.clone()] };
     confirmation.confirm_and_apply(session, &plan, |session| {
         plan.changes
