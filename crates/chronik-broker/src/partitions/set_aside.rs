@@ -144,7 +144,7 @@ impl Partitions {
                     offsets.end.get() - 1,
                 ),
                 Err(error) => {
-                    tracing::warn!("Cannot settle the set-aside records of {name}; will retry: {error}")
+                    tracing::warn!("Cannot settle the set-aside records of {name}; will retry: {error}");
                 }
             }
             if self.logs.set_aside_file(&path).is_some() {

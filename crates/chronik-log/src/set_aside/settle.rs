@@ -115,10 +115,11 @@ impl LogManager {
                 continue;
             }
             next = next.max(offsets.end);
-            let last = Offset(offsets.end.get() - 1);
-            let absence =
-                cursor.as_mut().map_or(Ok(Some(Absence::Unknown)), |it| it.absence(epoch, last, header))?;
-            if absence.is_some_and(|absence| is_lost(epoch, last, absence)) {
+            let last_offset = Offset(offsets.end.get() - 1);
+            let absence = cursor
+                .as_mut()
+                .map_or(Ok(Some(Absence::Unknown)), |it| it.absence(epoch, last_offset, header))?;
+            if absence.is_some_and(|absence| is_lost(epoch, last_offset, absence)) {
                 lost = Some(lost.map_or(offsets.start, |it| it.start.min(offsets.start))..next);
             }
         }
