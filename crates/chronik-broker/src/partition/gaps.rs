@@ -63,8 +63,10 @@ impl Partition {
         let (mut furthest, now) = (Offset::ZERO, self.services.clock.now().monotonic);
         for &node in state.replicas.iter().filter(|node| **node != self.services.node_id) {
             let is_active = image.broker(node).is_some_and(|broker| broker.is_active());
-            let may_return = leader.replica(node).is_some_and(|it| now.since_ms(it.fetched_at) < REPORT_WAIT_MS);
-            let is_awaited = !state.is_copying(node) && (is_active || may_return || state.target().contains(&node));
+            let may_return =
+                leader.replica(node).is_some_and(|it| now.since_ms(it.fetched_at) < REPORT_WAIT_MS);
+            let is_awaited =
+                !state.is_copying(node) && (is_active || may_return || state.target().contains(&node));
             // A follower that has to pass its hole has not shown its end yet.
             let must_pass = |start| decode_hole_end(start).is_some_and(|hole_end| Some(hole_end) < gaps_end);
             let replica = leader.replica(node).filter(|it| !it.log_start_offset.is_some_and(must_pass));

@@ -186,7 +186,10 @@ impl Partitions {
         }
         progress.served_since = None;
         let open = || self.partition_by_id(key.topic_id, key.index.get()).ok();
-        let Some(partition) = (!self.logs.is_failed(name)).then(open).flatten() else { return Ok(None) };
+        // The next election may yet lose the records.
+        let Some(partition) = (is_served(state) && !self.logs.is_failed(name)).then(open).flatten() else {
+            return Ok(None);
+        };
         let log = partition.log();
         let Some(found_end) = self.find_in_bucket(file, log.log_start_offset(), verdict.head, progress)
         else {

@@ -289,6 +289,7 @@ mod tests {
             recovery_count: 0,
             recovery_epoch: None,
             elected_logs: Arc::default(),
+            last_leader: None,
             rebooted: Arc::default(),
             reports: Arc::default(),
             last_in_sync: None,

@@ -207,7 +207,19 @@ fn a_stray_directory_is_listed_until_it_is_deleted_and_its_lost_records_are_repo
 
 #[test]
 fn a_late_member_reports_the_records_that_all_compared_members_lack() {
+    assert_eq!(reported_after_kills(&started()), [4, 5]);
+}
+
+#[test]
+fn a_late_leader_does_not_report_its_uncommitted_records() {
     let fixture = started();
+    elect_leader(&fixture, 1);
+    apply(&fixture, vec![SetPartitionLeader::new(TOPIC, INDEX, None).into()]);
+    assert!(reported_after_kills(&fixture).is_empty());
+}
+
+/// The other members return from a kill with four records, and one of them is elected.
+fn reported_after_kills(fixture: &Fixture) -> Vec<i64> {
     for node in [2, 3].map(NodeId) {
         let broker = fixture.image().broker(node).cloned().unwrap();
         let killed = RegisterBroker {
@@ -215,14 +227,14 @@ fn a_late_member_reports_the_records_that_all_compared_members_lack() {
             is_after_unclean_exit: true,
             ..RegisterBroker::new(node, 99, broker.endpoints.clone())
         };
-        apply(&fixture, vec![killed.into(), UnfenceBroker::new(node, None).into()]);
+        apply(fixture, vec![killed.into(), UnfenceBroker::new(node, None).into()]);
     }
-    report(&fixture, 2, 0..4);
-    report(&fixture, 3, 0..4);
-    elect_leader(&fixture, 3);
+    report(fixture, 2, 0..4);
+    report(fixture, 3, 0..4);
+    elect_leader(fixture, 3);
     assert_eq!(fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().recovery_epoch, None);
-    assert_eq!(respond(&fixture, diverging(0, 6, (1, 4))), 4);
-    assert_eq!(settled(&fixture), [4, 5]);
+    assert_eq!(respond(fixture, diverging(0, 6, (1, 4))), 4);
+    settled(fixture)
 }
 
 #[test]

@@ -259,7 +259,9 @@ impl Recovery<'_> {
         }
         if let Some(from) = dropped_from.filter(|_| topic_id != TopicId::ZERO) {
             let key = (topic_id, self.partition.partition);
-            self.dir.set_segments_aside((&self.path, from), key, LeaderEpoch::NONE, |disk, from, to| disk.rename(from, to))?;
+            self.dir.set_segments_aside((&self.path, from), key, LeaderEpoch::NONE, |disk, from, to| {
+                disk.rename(from, to)
+            })?;
         }
         self.remove_segments(&lost)?;
         let offsets = self.recover_offsets(&mut segments)?;

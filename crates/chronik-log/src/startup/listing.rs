@@ -96,8 +96,9 @@ pub(crate) fn open(
     // confirm that.
     let was_opened_by_kafka = loaded.checkpoint.as_ref().is_some_and(|checkpoint| {
         checkpoint.clean
-            && ahead_of_checkpoint(&kafka_log_start, &kafka_high_watermark, checkpoint)
-                .any(|(partition, entry)| has_other_segments(&*disk, &path.join(partition.to_string()), entry))
+            && ahead_of_checkpoint(&kafka_log_start, &kafka_high_watermark, checkpoint).any(
+                |(partition, entry)| has_other_segments(&*disk, &path.join(partition.to_string()), entry),
+            )
     });
     let is_first_startup = loaded.checkpoint.is_none() && !had_checkpoint;
     let has_kafka_files = !kafka_high_watermark.is_empty()

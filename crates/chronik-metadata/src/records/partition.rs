@@ -107,6 +107,7 @@ impl Record for AssignPartition {
             recovery_count: 0,
             recovery_epoch: None,
             elected_logs: Arc::default(),
+            last_leader: None,
             reports: Arc::default(),
             rebooted: Arc::default(),
             last_in_sync: None,
@@ -523,6 +524,7 @@ impl Draft<'_> {
                 }
                 if has_elected_logs && partition.leader != leader {
                     partition.record_elected_log();
+                    partition.last_leader = leader.filter(|_| partition.leader.is_none());
                 }
                 partition.reports = Arc::default();
             }
@@ -634,6 +636,8 @@ pub struct PartitionImage {
     /// The logs of the latest leaders that were elected although they may have lost records, oldest first. From
     /// [`GUARANTEE_FORMAT`] on.
     pub elected_logs: Arc<[ElectedLog]>,
+    /// The former leader of a partition that has none. From [`GUARANTEE_FORMAT`] on.
+    pub last_leader: Option<NodeId>,
     /// What the replicas have reported about their logs since the partition lost its leader.
     pub reports: Arc<[LogReport]>,
     /// The members of the ISR and the ELR that have kept their place after an unclean exit, until they lead or rejoin the
@@ -738,6 +742,8 @@ pub(super) struct PartitionMessage {
     rebooted: Vec<i32>,
     #[prost(message, repeated, tag = "18")]
     elected_logs: Vec<ElectedLog>,
+    #[prost(int32, optional, tag = "19")]
+    last_leader: Option<i32>,
 }
 
 impl PartitionImage {
@@ -752,6 +758,7 @@ impl PartitionImage {
             recovery_count: self.recovery_count,
             recovery_epoch: self.recovery_epoch.map(LeaderEpoch::get),
             elected_logs: self.elected_logs.to_vec(),
+            last_leader: self.last_leader.map(NodeId::get),
             reports: self.reports.to_vec(),
             rebooted: numbers(&self.rebooted),
             last_in_sync: self.last_in_sync.map(BrokerEpoch::get),
@@ -786,6 +793,7 @@ impl PartitionImage {
             is_recovering: message.is_recovering,
             recovery_count: message.recovery_count,
             recovery_epoch: message.recovery_epoch.map(LeaderEpoch),
+            last_leader: message.last_leader.map(NodeId),
             elected_logs: if message.elected_logs.is_empty() {
                 Arc::default()
             } else {

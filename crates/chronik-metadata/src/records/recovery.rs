@@ -184,10 +184,14 @@ impl PartitionImage {
     }
 
     /// Keeps the report of a leader that was just elected, unless it is trusted to have all committed records.
+    ///
+    /// Enough distrusted members have them all together. A late member can then have more only if the last leader has
+    /// lost records too, or if it is that leader, whose uncommitted records must raise no alert.
     pub(super) fn record_elected_log(&mut self) {
-        let Some(leader) = self.leader.filter(|it| self.is_recovering || self.rebooted.contains(it)) else {
-            return;
-        };
+        let has_compared_last = self.last_leader.is_none_or(|last| self.report_of(last).is_some());
+        let is_untrusted =
+            |it: &NodeId| self.may_leader_lack_records() || self.rebooted.contains(it) && has_compared_last;
+        let Some(leader) = self.leader.filter(is_untrusted) else { return };
         let report = self.report_of(leader).cloned().unwrap_or_default();
         // An earlier log matters only for the offsets that this one does not describe.
         let earlier = self.elected_logs.iter().filter(|it| it.report.start_offset < report.start_offset);
