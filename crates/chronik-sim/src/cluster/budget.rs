@@ -179,7 +179,8 @@ impl World {
     /// the topics that override it.
     pub(super) fn admits_power_losses(&mut self) -> bool {
         self.follow_repairs();
-        self.plan.is_flushed && self.nodes.iter().flat_map(|it| &it.damages).all(|it| it.scope == Scope::Unsynced)
+        self.plan.is_flushed
+            && self.nodes.iter().flat_map(|it| &it.damages).all(|it| it.scope == Scope::Unsynced)
     }
 
     /// Whether a replica may have records that no other has.
@@ -191,7 +192,8 @@ impl World {
         };
         let Some(state) = self.checkers.partition_state(key) else { return false };
         let mut others = state.replicas.iter().map(|it| position(*it)).filter(|other| *other != node);
-        state.leader.map(position) == Some(node) || others.all(|it| end(&self.nodes[it]) < end(&self.nodes[node]))
+        state.leader.map(position) == Some(node)
+            || others.all(|it| end(&self.nodes[it]) < end(&self.nodes[node]))
     }
 
     /// Whether such a copy may be destroyed. That needs another trusted member: after a recovery, nothing shows that the
@@ -199,7 +201,10 @@ impl World {
     pub(super) fn admits_only_copy(&self, node: usize, key: PartitionKey) -> bool {
         let is_other = |id: &NodeId| position(*id) != node;
         self.nodes.iter().filter(|it| is_other(&it.id)).all(|it| it.damages.is_empty())
-            && self.checkers.partition_state(key).is_some_and(|it| it.isr.iter().chain(&*it.elr).any(is_other))
+            && self
+                .checkers
+                .partition_state(key)
+                .is_some_and(|it| it.isr.iter().chain(&*it.elr).any(is_other))
     }
 
     fn min_insync(&self, key: PartitionKey) -> usize {
@@ -209,7 +214,8 @@ impl World {
 
     /// Runs a fault that destroys data on a node, and tells the checkers about the budgets that it exceeds.
     pub(super) fn damage<T>(&mut self, node: usize, scope: Scope, fault: impl FnOnce(&mut Self) -> T) -> T {
-        let applied = self.nodes.iter().flat_map(|it| &it.process).map(|it| it.handle.image().applied_index());
+        let applied =
+            self.nodes.iter().flat_map(|it| &it.process).map(|it| it.handle.image().applied_index());
         let damage = Damage {
             scope,
             replica: if let Scope::Replica(key) = scope { Some(key) } else { None },
@@ -231,20 +237,28 @@ impl World {
         for key in states.map(|(key, _)| key).collect::<Vec<_>>() {
             self.checkers.budget_exceeded(key);
         }
-        let without_member = self.checkers.partition_states().filter(|(key, state)| {
-            let mut damages = state.replicas.iter().flat_map(|it| &self.nodes[position(*it)].damages);
-            damages.any(|it| it.scope != Scope::Unsynced && it.replica.is_none_or(|other| other == *key))
-                && state.isr.iter().chain(&*state.elr).all(|it| !self.nodes[position(*it)].damages.is_empty())
-        });
-        self.missing.offline.extend(without_member.map(|(key, _)| key));
+        self.note_partitions_without_trusted_member();
         let before = self.checkers.stored_records(&self.nodes);
         let result = fault(self);
         self.checkers.records_destroyed(before, &self.nodes);
         result
     }
 
+    fn note_partitions_without_trusted_member(&mut self) {
+        let found = self.checkers.partition_states().filter(|(key, state)| {
+            let mut damages = state.replicas.iter().flat_map(|it| &self.nodes[position(*it)].damages);
+            damages.any(|it| it.scope != Scope::Unsynced && it.replica.is_none_or(|other| other == *key))
+                && state.isr.iter().chain(&*state.elr).all(|it| !self.nodes[position(*it)].damages.is_empty())
+        });
+        self.missing.offline.extend(found.map(|(key, _)| key));
+    }
+
     /// Removes the replicas that have their records again from the damaged ones. Called at each periodic check.
     pub(super) fn follow_repairs(&mut self) {
+        if self.nodes.iter().all(|node| node.damages.is_empty()) {
+            return;
+        }
+        self.note_partitions_without_trusted_member();
         for node in 0..self.nodes.len() {
             let mut left = Vec::new();
             for damage in std::mem::take(&mut self.nodes[node].damages) {
@@ -285,12 +299,15 @@ impl World {
         };
         // The leader may still count records that the replica had fetched, but that were not committed yet.
         let needed = committed.max(end.min(damage.leader_end.unwrap_or(end)));
-        let Some(log) = node.log(key) else { return (Offset::ZERO < needed).then(|| "it has no log".to_owned()) };
+        let Some(log) = node.log(key) else {
+            return (Offset::ZERO < needed).then(|| "it has no log".to_owned());
+        };
         let exists = |base: Offset| node.disk.exists(&log.path().join(format!("{:020}.log", base.get())));
         let segments = log.segments_from(node.clock.now(), log.log_start_offset());
         if log.log_end_offset() < needed || log.hole().is_some() || log.check_usable().is_err() {
             Some(format!("it ends at {} of {needed}, with the hole {:?}", log.log_end_offset(), log.hole()))
-        } else if Offset::ZERO < needed && segments.iter().any(|it| !exists(it.base_offset).unwrap_or(false)) {
+        } else if Offset::ZERO < needed && segments.iter().any(|it| !exists(it.base_offset).unwrap_or(false))
+        {
             Some("a segment is missing".to_owned())
         } else {
             stored(&node.disk, &log, self.plan.is_compacted || !self.checkers.is_guaranteed(key)).err()

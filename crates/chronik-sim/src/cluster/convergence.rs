@@ -275,6 +275,9 @@ impl World {
                 quorum.applied_index,
                 chronik_metadata::MetadataLog::contact_until(&process.handle)
             ));
+            for file in process.logs.set_aside_files() {
+                self.trace.record(format_args!("END     {}", file.path().display()));
+            }
             let image = process.handle.image();
             for topic in image.topics() {
                 for (index, state) in topic.partitions() {

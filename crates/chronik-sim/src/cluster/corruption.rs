@@ -63,13 +63,20 @@ impl Target {
     }
 
     /// Chooses a file or directory. `segments` are those of one replica. Returns the target that it is.
-    pub(super) fn choose(self, disk: &SimDisk, segments: &[PathBuf], rng: &mut Rng) -> Option<(Self, PathBuf)> {
+    pub(super) fn choose(
+        self,
+        disk: &SimDisk,
+        segments: &[PathBuf],
+        rng: &mut Rng,
+    ) -> Option<(Self, PathBuf)> {
         let mut any = |paths: &[PathBuf]| paths.get(rng.index(paths.len())).cloned();
         let dir = segments.first().and_then(|it| it.parent());
         let path = match self {
             Self::Directory => dir?.to_owned(),
             Self::MiddleSegment if 2 < segments.len() => any(&segments[1..segments.len() - 1])?,
-            Self::FirstSegment | Self::MiddleSegment => return Some((Self::FirstSegment, segments.first()?.clone())),
+            Self::FirstSegment | Self::MiddleSegment => {
+                return Some((Self::FirstSegment, segments.first()?.clone()));
+            }
             Self::LastSegment | Self::Tail => segments.last()?.clone(),
             Self::RecordBit | Self::HeaderBit => any(segments)?,
             Self::OtherFile | Self::OtherFileBit => {
@@ -78,7 +85,9 @@ impl Target {
             }
             Self::NodeFile | Self::NodeFileBit => {
                 let dirs = LOG_DIRS.into_iter().map(PathBuf::from).chain([metadata_dir()]);
-                any(&dirs.flat_map(|dir| files_in(disk, &dir, self == Self::NodeFileBit)).collect::<Vec<_>>())?
+                any(&dirs
+                    .flat_map(|dir| files_in(disk, &dir, self == Self::NodeFileBit))
+                    .collect::<Vec<_>>())?
             }
             Self::Disk => DATA_DIR.into(),
         };
@@ -86,7 +95,12 @@ impl Target {
     }
 
     /// Destroys the chosen file or directory, or a part of it. Returns the bit, if it has flipped one.
-    pub(super) fn destroy(self, disk: &SimDisk, path: &Path, rng: &mut Rng) -> io::Result<Option<FlippedBit>> {
+    pub(super) fn destroy(
+        self,
+        disk: &SimDisk,
+        path: &Path,
+        rng: &mut Rng,
+    ) -> io::Result<Option<FlippedBit>> {
         let dir = path.parent().unwrap_or(path);
         match self {
             Self::Directory => disk.remove_dir_all(path)?,
@@ -149,7 +163,9 @@ fn is_segment(path: &Path) -> bool {
 
 fn files_in(disk: &SimDisk, dir: &Path, needs_bytes: bool) -> impl Iterator<Item = PathBuf> + use<> {
     let (entries, dir) = (disk.read_dir(dir).unwrap_or_default().into_iter(), dir.to_owned());
-    entries.filter(move |it| !it.is_dir && (0 < it.len_bytes || !needs_bytes)).map(move |it| dir.join(it.name))
+    entries
+        .filter(move |it| !it.is_dir && (0 < it.len_bytes || !needs_bytes))
+        .map(move |it| dir.join(it.name))
 }
 
 /// Empties a log directory, as if its disk had been replaced.

@@ -87,7 +87,8 @@ impl World {
     /// Describes a transaction that is open in a partition that may have lost its marker.
     fn find_hanging_transaction(&self) -> Option<String> {
         self.checkers.partition_states().find_map(|(key, state)| {
-            let log = self.nodes[position(state.leader?)].log(key).filter(|_| !self.checkers.is_guaranteed(key))?;
+            let log =
+                self.nodes[position(state.leader?)].log(key).filter(|_| !self.checkers.is_guaranteed(key))?;
             log.first_unstable_offset().map(|offset| format!("{key} has an open transaction at {offset}"))
         })
     }

@@ -153,13 +153,19 @@ impl World {
     }
 
     /// Damages a node if the budget allows it, after `prepare` has run. Returns whether it did.
-    pub(super) fn damage_under_load(&mut self, node: usize, target: Target, prepare: impl FnOnce(&mut Self)) -> bool {
+    pub(super) fn damage_under_load(
+        &mut self,
+        node: usize,
+        target: Target,
+        prepare: impl FnOnce(&mut Self),
+    ) -> bool {
         let id = self.nodes[node].id;
         let Some(replica) = self.choose_replica(|state| state.replicas.contains(&id).then_some(node)) else {
             return false;
         };
         let scope = if target.is_of_node() { Scope::Node } else { Scope::Replica(replica.key) };
-        if self.nodes[node].is_stopping || self.nodes[node].membership.is_gone() || !self.admits(node, scope) {
+        if self.nodes[node].is_stopping || self.nodes[node].membership.is_gone() || !self.admits(node, scope)
+        {
             return false;
         }
         let is_only_copy = target.is_of_segment() && self.may_have_only_copy(node, replica.key);
@@ -184,7 +190,8 @@ impl World {
                 // Few logs have a middle segment, so those are preferred.
                 let weight = segments(&self.nodes[node].disk, &name.to_string()).len().min(WEIGHT_MAX);
                 let key = PartitionKey { topic: topic.id, partition: partition.get() };
-                candidates.extend(std::iter::repeat_n(Replica { node, name, key, end: Offset::ZERO }, weight));
+                candidates
+                    .extend(std::iter::repeat_n(Replica { node, name, key, end: Offset::ZERO }, weight));
             }
         }
         let chosen = candidates.get(self.missing.rng.index(candidates.len()))?;
@@ -201,11 +208,15 @@ impl World {
         let (node, id) = (replica.node, self.nodes[replica.node].id);
         let running = self.nodes[node].process.as_ref().map(|process| process.incarnation);
         let (disk, target) = match target {
-            Target::Tail | Target::Disk if running.is_some() => (self.nodes[node].disk.clone(), Target::LastSegment),
+            Target::Tail | Target::Disk if running.is_some() => {
+                (self.nodes[node].disk.clone(), Target::LastSegment)
+            }
             target => (self.nodes[node].disk.clone(), target),
         };
         let segments = segments(&disk, &replica.name.to_string());
-        let Some((target, path)) = target.choose(&disk, &segments, &mut self.missing.rng) else { return false };
+        let Some((target, path)) = target.choose(&disk, &segments, &mut self.missing.rng) else {
+            return false;
+        };
         let scope = if target.is_of_node() { Scope::Node } else { Scope::Replica(replica.key) };
         let outcome = self.damage(node, scope, |world| target.destroy(&disk, &path, &mut world.missing.rng));
         self.trace.record(format_args!(
@@ -255,7 +266,8 @@ impl World {
 
     /// Follows the advice of a node that cannot start because of a damaged file. Returns whether that was the cause.
     pub(super) fn remove_damaged_files(&mut self, node: usize, error: &str) -> bool {
-        let named = LOG_DIRS.into_iter().find(|dir| error.contains(&format!("log directory {dir} belongs to")));
+        let named =
+            LOG_DIRS.into_iter().find(|dir| error.contains(&format!("log directory {dir} belongs to")));
         let dir = named.map(PathBuf::from).or(error.contains("join again").then(metadata_dir));
         let Some(dir) = dir.filter(|_| self.nodes[node].has_damaged_metadata()) else { return false };
         let outcome = self.damage(node, Scope::Node, |world| empty(&world.nodes[node].disk, &dir));
@@ -268,7 +280,11 @@ impl World {
     pub(super) fn delete_from_last_in_sync_replica(&mut self) -> bool {
         let chosen = self.choose_replica(|state| state.leader.map(position));
         let Some(damaged) = chosen else { return true };
-        let replicas = self.checkers.partition_state(damaged.key).map(|state| state.replicas.to_vec()).unwrap_or_default();
+        let replicas = self
+            .checkers
+            .partition_state(damaged.key)
+            .map(|state| state.replicas.to_vec())
+            .unwrap_or_default();
         if replicas.len() == 1 {
             return self.delete_only_replica(&damaged);
         }
@@ -332,16 +348,19 @@ impl World {
     /// Applies the remedy of `docs/recovery.md` to the partitions that may wait for it. No record may be
     /// lost by that. Returns whether the history should continue.
     pub(super) fn elect_if_offline(&mut self) -> bool {
-        for key in std::mem::take(&mut self.missing.offline) {
-            let offline = |world: &Self| {
-                world.checkers.partition_state(key).filter(|it| it.leader.is_none()).map(|_| String::new())
-            };
-            self.wait_until(CONVERGENCE_MS_MAX, "after files were damaged", Self::not_serving);
-            // A running node may need this long to notice its loss.
-            self.run_while(OFFLINE_MS, Self::not_repaired);
-            if self.run_while(OFFLINE_MS, offline).is_none() || !self.checkers.is_ok() {
-                continue;
-            }
+        let offline = |world: &Self| -> Vec<_> {
+            let is_offline =
+                |key: &_| world.checkers.partition_state(*key).is_some_and(|it| it.leader.is_none());
+            world.missing.offline.iter().copied().filter(is_offline).collect()
+        };
+        if self.missing.offline.is_empty() {
+            return self.checkers.is_ok();
+        }
+        self.wait_until(CONVERGENCE_MS_MAX, "after files were damaged", Self::not_serving);
+        // A running node may need this long to notice its loss.
+        self.run_while(OFFLINE_MS, Self::not_repaired);
+        self.run_while(OFFLINE_MS, |world| offline(world).first().map(ToString::to_string));
+        for key in offline(self) {
             let (topic, partitions) = (self.checkers.topic_name(key).to_owned(), vec![key.partition]);
             let request = ElectLeadersRequest {
                 election_type: UNCLEAN,
@@ -354,6 +373,7 @@ impl World {
             self.trace.record(format_args!("{} OPERATOR elects a leader: {response:?}", self.now_ms));
             self.counts.missing_files.elections += 1;
         }
+        self.missing.offline.clear();
         self.checkers.is_ok()
     }
 }

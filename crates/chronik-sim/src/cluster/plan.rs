@@ -366,10 +366,8 @@ impl Plan {
         let all_count = node_count + joining_count;
         // Without a spare node, no node could take over the leaving node's replicas.
         let has_spare = can_join && usize::from(replication_factor.unsigned_abs()) < all_count;
-        let removal = (has_spare && aside.chance(LEAVES_PERCENT)).then(|| Removal {
-            node: aside.index(all_count),
-            may_die: aside.chance(DIES_PERCENT),
-        });
+        let removal = (has_spare && aside.chance(LEAVES_PERCENT))
+            .then(|| Removal { node: aside.index(all_count), may_die: aside.chance(DIES_PERCENT) });
         Self {
             is_compacted,
             node_count: all_count,

@@ -117,15 +117,18 @@ impl Checkers {
             let Operation::Produce(it) = &call.operation else { continue };
             if is_early(call, it.partition) {
                 early.insert((it.partition, it.first));
-                transactional
-                    .extend(matches!(it.delivery, Delivery::Transactional(_)).then_some((it.partition, it.first)));
+                transactional.extend(
+                    matches!(it.delivery, Delivery::Transactional(_)).then_some((it.partition, it.first)),
+                );
             } else if let Some(offset) = it.offset.filter(|_| !early.contains(&(it.partition, it.first))) {
                 new_from.entry(it.partition).and_modify(|from| *from = offset.min(*from)).or_insert(offset);
             }
         }
         let is_new = |read: &Read| {
-            let first = read.runs.first().map_or(read.offsets.start, |run| run.offset.min(read.offsets.start));
-            exceeded_ms(read.partition).is_none() || new_from.get(&read.partition).is_some_and(|from| *from <= first)
+            let first =
+                read.runs.first().map_or(read.offsets.start, |run| run.offset.min(read.offsets.start));
+            exceeded_ms(read.partition).is_none()
+                || new_from.get(&read.partition).is_some_and(|from| *from <= first)
         };
         let mut rejected: BTreeSet<(Partition, u32)> = BTreeSet::new();
         let mut keeps = |call: &mut Call| {
@@ -177,8 +180,13 @@ mod tests {
         checkers.topic_created("t0", LOST.topic);
         checkers.budget_exceeded(LOST);
         for (number, start_ms) in (0..).zip(start_ms) {
-            let produce = Value { producer: 0, number, topic: LOST.topic }.produce(partition, Delivery::Plain, 0);
-            checkers.record(start_ms, Outcome::Success, Operation::Produce(Produce { offset: Some(0), ..produce }));
+            let produce =
+                Value { producer: 0, number, topic: LOST.topic }.produce(partition, Delivery::Plain, 0);
+            checkers.record(
+                start_ms,
+                Outcome::Success,
+                Operation::Produce(Produce { offset: Some(0), ..produce }),
+            );
         }
         checkers.check_history();
         checkers.finding().map(|finding| finding.rule)

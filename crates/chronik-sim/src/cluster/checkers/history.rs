@@ -229,7 +229,8 @@ impl Checkers {
     /// Checks the calls so far. Their first violation replaces any other finding, which it precedes and may have caused.
     pub(in crate::cluster) fn check_history(&mut self) {
         let violations = chronik_history::check(&self.guaranteed_calls());
-        let mut findings = violations.iter().map(|it| Finding { rule: rule_of(it.assertion), text: it.to_string() });
+        let mut findings =
+            violations.iter().map(|it| Finding { rule: rule_of(it.assertion), text: it.to_string() });
         if let Some(finding) = findings.find(|it| self.only.is_none_or(|only| only == it.rule)) {
             self.finding = Some(finding);
         }

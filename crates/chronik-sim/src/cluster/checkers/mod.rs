@@ -517,7 +517,8 @@ impl Checkers {
     /// The newest state of a partition that any node has applied, unless its topic is deleted.
     pub(super) fn partition_state(&self, key: PartitionKey) -> Option<&PartitionImage> {
         let (topic, index) = (key.topic, PartitionIndex(key.partition));
-        let (_, state) = self.partitions.range((topic, index, i32::MIN)..=(topic, index, i32::MAX)).next_back()?;
+        let (_, state) =
+            self.partitions.range((topic, index, i32::MIN)..=(topic, index, i32::MAX)).next_back()?;
         (!self.is_deleted(topic) && !state.replicas.is_empty()).then_some(state)
     }
 

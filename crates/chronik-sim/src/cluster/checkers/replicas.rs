@@ -83,8 +83,7 @@ impl Checkers {
             };
             let begin = begin.max(*other_begin);
             if self.is_compacted {
-                if let Some(text) =
-                    compaction::difference(&stored, batches, begin, !self.is_guaranteed(key))
+                if let Some(text) = compaction::difference(&stored, batches, begin, !self.is_guaranteed(key))
                 {
                     self.report(Rule::SameBytes, format!("{name} on nodes {id} and {other}: {text}"));
                 }
@@ -228,10 +227,12 @@ fn position_of(segment: &[u8], offset: i64) -> usize {
             (position, next_offset) = (position + 1, None);
             continue;
         };
-        let (base, last) = (batch.header.base_offset.get(), batch.header.last_offset().map_or(-1, |it| it.get()));
+        let (base, last) =
+            (batch.header.base_offset.get(), batch.header.last_offset().map_or(-1, |it| it.get()));
         // Only compaction leaves a gap at that offset. A flipped base offset is followed by a lower one.
         let next = BatchIter::new(&segment[position + batch.bytes.len()..]).next().and_then(Result::ok);
-        let is_moved = next_offset != Some(base) && next.is_some_and(|it| it.header.base_offset.get() <= last);
+        let is_moved =
+            next_offset != Some(base) && next.is_some_and(|it| it.header.base_offset.get() <= last);
         if offset <= last && !is_moved {
             break;
         }

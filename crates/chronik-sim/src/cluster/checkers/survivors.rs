@@ -17,6 +17,7 @@ use super::{Checkers, PartitionKey};
 use crate::cluster::corruption::{contents, segments};
 use crate::cluster::disks::LOG_DIRS;
 use crate::cluster::node::Node;
+use crate::cluster::remote::Mistake;
 
 type Value = chronik_history::Value;
 
@@ -37,7 +38,8 @@ impl Items {
     fn add(&mut self, key: PartitionKey, bytes: &[u8]) {
         let batches = BatchIter::new(bytes).map_while(Result::ok);
         for batch in batches.take_while(|it| it.header.check_crc(it.bytes).is_ok()) {
-            let marker = Item::Marker(batch.header.base_offset.get(), batch.header.partition_leader_epoch.get());
+            let marker =
+                Item::Marker(batch.header.base_offset.get(), batch.header.partition_leader_epoch.get());
             self.0.extend(batch.header.attributes.is_control().then_some((key, marker)));
             self.0.extend(values_in(batch.bytes).into_iter().map(|(_, it)| (key, Item::Record(it.into()))));
         }
@@ -117,10 +119,14 @@ impl Checkers {
         let writes = self.writes_to(key);
         // A retry may have stored a record again, even at the same offset.
         let is_needless = |(offset, value): &&(i64, Value)| {
-            let mut attempts = writes.iter().filter(|(call, it)| it.first == *value && call.outcome != Outcome::Refusal);
+            let mut attempts =
+                writes.iter().filter(|(call, it)| it.first == *value && call.outcome != Outcome::Refusal);
             at_offset.get(offset) == Some(value) && attempts.nth(1).is_none()
         };
-        if let Some((offset, value)) = set_aside.iter().find(is_needless) {
+        // The operator may have put lost objects back.
+        let mistake = self.remote.plan.as_ref().and_then(|plan| plan.operator.mistake);
+        let is_bucket_intact = mistake.is_none_or(Mistake::is_of_one_node);
+        if let Some((offset, value)) = set_aside.iter().find(is_needless).filter(|_| is_bucket_intact) {
             return Some(format!("{value} is set aside, although it is served at offset {offset}"));
         }
         let is_reported = !set_aside.is_empty() || self.survivors.reported.contains(&key);
@@ -130,7 +136,8 @@ impl Checkers {
             self.add_stored(&mut kept, node, key, true);
         }
         let destroyed = &self.survivors.destroyed.0;
-        let has_lost_marker = destroyed.iter().any(|it| matches!(it, (other, Item::Marker(..)) if *other == key));
+        let has_lost_marker =
+            destroyed.iter().any(|it| matches!(it, (other, Item::Marker(..)) if *other == key));
         let commits = self.commit_outcomes();
         writes.iter().filter(|(call, _)| call.outcome == Outcome::Success).find_map(|&(call, write)| {
             let (value, item) = (write.first, (key, Item::Record(write.first)));
@@ -150,8 +157,10 @@ impl Checkers {
             } else if !destroyed.contains(&item) {
                 Some(format!("{value} at offset {offset} has survived, but is neither served nor set aside"))
             } else {
-                let is_gap = offset < scan.offsets.end && !at_offset.contains_key(&offset) && !self.is_compacted;
-                (is_gap && !is_reported).then(|| format!("{value} is lost, and the gap at {offset} is not reported"))
+                let is_gap =
+                    offset < scan.offsets.end && !at_offset.contains_key(&offset) && !self.is_compacted;
+                (is_gap && !is_reported)
+                    .then(|| format!("{value} is lost, and the gap at {offset} is not reported"))
             }
         })
     }
@@ -202,7 +211,8 @@ fn set_aside_records(nodes: &[Node], key: PartitionKey) -> Vec<(i64, Value)> {
     let mut records = Vec::new();
     for logs in nodes.iter().flat_map(|node| &node.process).map(|process| &process.logs) {
         for file in logs.set_aside_files() {
-            let is_listed = (file.topic_id, file.partition.get()) == (key.topic, key.partition) && !file.is_pending;
+            let is_listed =
+                (file.topic_id, file.partition.get()) == (key.topic, key.partition) && !file.is_pending;
             let mut position = is_listed.then_some(0);
             while let Some(chunk) = position.and_then(|position| logs.read_set_aside(&file, position).ok()) {
                 let batches = BatchIter::new(&chunk.batches).map_while(Result::ok);
@@ -260,7 +270,8 @@ mod tests {
     fn transaction_may_change_its_outcome_only_with_a_report() {
         let delivery = Delivery::Transactional(1);
         let commit = |checkers: &mut Checkers| {
-            let operation = Operation::CommitTransaction { id: String::new(), producer: (0, 0), transaction: 1 };
+            let operation =
+                Operation::CommitTransaction { id: String::new(), producer: (0, 0), transaction: 1 };
             checkers.record(0, Outcome::Success, operation);
         };
         assert!(find(delivery, &[], commit).is_some() && find(delivery, &[VALUE], |_| {}).is_some());

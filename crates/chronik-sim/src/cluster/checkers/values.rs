@@ -95,7 +95,9 @@ impl Checkers {
             for gap in log.gaps() {
                 self.gap_recovered(key, gap);
             }
-            let Some(hole) = log.hole().filter(|hole| !self.is_guaranteed(key) && *hole < start) else { continue };
+            let Some(hole) = log.hole().filter(|hole| !self.is_guaranteed(key) && *hole < start) else {
+                continue;
+            };
             self.gap_recovered(key, hole..start);
             if log.config().is_tiered {
                 self.remote.first_segments_lost(key, start.get());

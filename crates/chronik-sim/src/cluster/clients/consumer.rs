@@ -331,7 +331,8 @@ impl Consumer {
         let (mut expected, mut count) = (first, 0);
         for (offset, _) in &read.values {
             // A bit flipped in a base offset, which the checksum does not cover.
-            if *offset != expected && !self.is_compacted && context.checkers.attribute_to_disk(context.now_ms) {
+            if *offset != expected && !self.is_compacted && context.checkers.attribute_to_disk(context.now_ms)
+            {
                 let text = format!("expected offset {expected}, but read {offset}");
                 context.trace.record(format_args!("{} {key}: {text}", context.now_ms));
                 break;

@@ -184,7 +184,8 @@ impl Producer {
             };
             context.call(node, INIT_VERSION, &request, INIT);
         }
-        let may_begin = !self.is_finishing && !self.needs_new_id() && (self.id.is_some() || !self.is_idempotent);
+        let may_begin =
+            !self.is_finishing && !self.needs_new_id() && (self.id.is_some() || !self.is_idempotent);
         if may_begin && self.next_at_ms <= context.now_ms {
             self.begin_batch(context);
             self.next_at_ms = context.now_ms + 1 + context.rng.below(self.pause_ms * 2);
@@ -270,7 +271,8 @@ impl Producer {
                 if queue.is_known || self.is_pipelining && first == 0 { self.in_flight_max } else { 1 };
             for position in first..queue.batches.len().min(in_flight_max) {
                 // Like the Java client and librdkafka, it retries only its earliest batch.
-                let Some(batch) = queue.batches.get_mut(position).filter(|it| position == 0 || !it.was_sent) else {
+                let Some(batch) = queue.batches.get_mut(position).filter(|it| position == 0 || !it.was_sent)
+                else {
                     break;
                 };
                 let token = self.next_token;

@@ -35,7 +35,8 @@ impl RegistryPlan {
             // A cluster may be restored to node 1 alone.
             node_without_port: rng.chance(25).then_some(NodeId(2)),
             is_mirrored: plan.link.is_some(),
-            failover_after_ms: (rng.chance(50) && plan.link.is_some() && !within_budget).then(|| rng.below(plan.load_ms / 2)),
+            failover_after_ms: (rng.chance(50) && plan.link.is_some() && !within_budget)
+                .then(|| rng.below(plan.load_ms / 2)),
         }
     }
 

@@ -83,7 +83,9 @@ impl SharedBucket {
     fn allows_corruption(&mut self, node: usize, key: &str, is_chosen: bool) -> bool {
         let count = self.corruption_counts.entry((node, key.to_owned())).or_default();
         *count = if is_chosen { *count + 1 } else { 0 };
-        is_chosen && (*count < 3 || !key.starts_with(chronik_remote::checkpoint::PREFIX) && !key.ends_with(".manifest"))
+        is_chosen
+            && (*count < 3
+                || !key.starts_with(chronik_remote::checkpoint::PREFIX) && !key.ends_with(".manifest"))
     }
 
     /// The metadata files of tables have no checksums, so they are only truncated.

@@ -102,7 +102,8 @@ impl RemotePlan {
         let rng = &mut Rng::new(seed ^ 0x7e1e_0405);
         let sometimes = |rng: &mut Rng, below| if rng.chance(50) { 1 + rng.below(below) } else { 0 };
         let kind = rng.below(100);
-        let may_lose = plan.shares.is_none() && plan.link.is_none() && !plan.is_link_destination && !within_budget;
+        let may_lose =
+            plan.shares.is_none() && plan.link.is_none() && !plan.is_link_destination && !within_budget;
         let (is_quiet, is_lossy) = (kind < 6 && may_change_faults, 70 <= kind && may_lose);
         if is_quiet {
             make_quiet(plan);
@@ -140,7 +141,10 @@ impl RemotePlan {
             is_lossy,
             is_quiet,
             has_output_topic: 0 < plan.transactor_count,
-            disaster: [Disaster::UnderLoad, Disaster::AtTheEnd].get(rng.index(6)).copied().filter(|_| !within_budget),
+            disaster: [Disaster::UnderLoad, Disaster::AtTheEnd]
+                .get(rng.index(6))
+                .copied()
+                .filter(|_| !within_budget),
             origin: None,
             operator: OperatorPlan::default(),
         }

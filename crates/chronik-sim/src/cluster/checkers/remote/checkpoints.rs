@@ -100,8 +100,7 @@ impl Checkers {
                 let local_start = log.log_start_offset().get().min(log.hole().map_or(i64::MAX, Offset::get));
                 let head = checkpoint.as_ref().and_then(|checkpoint| checkpoint.remote_head(key));
                 // An undeleted topic begins with the objects of the deleted one.
-                let end =
-                    head.map_or(0, |head| head.end_offset()).max(uploads.inherited_end);
+                let end = head.map_or(0, |head| head.end_offset()).max(uploads.inherited_end);
                 if log.config().is_tiered
                     && end.max(uploads.lost_before) < local_start
                     && image.topic_by_id(key.topic_id).is_some()

@@ -43,9 +43,7 @@ impl Checkers {
             let [old, new] = [deleted.topic_id.get(), new_id].map(|topic| PartitionKey { topic, partition });
             let (offsets, before) = (stored.offsets(), self.remote.undeletion.before.get(&old).copied());
             if !self.may_start_at(old, offsets.start)
-                || is_complete
-                    && before.is_some_and(|(end, _)| offsets.end < end)
-                    && self.is_guaranteed(old)
+                || is_complete && before.is_some_and(|(end, _)| offsets.end < end) && self.is_guaranteed(old)
             {
                 self.report(Rule::Undeletes, format!("{old} is undeleted with only the offsets {offsets:?}"));
             }

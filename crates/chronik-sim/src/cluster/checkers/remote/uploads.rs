@@ -38,7 +38,9 @@ impl Checkers {
             let (key, resource) =
                 (PartitionKey::from(stored_key), ConfigResource::Topic(Arc::clone(&topic.name)));
             let uploads = self.remote.uploads.entry(key).or_default();
-            if head.is_untiering || head.is_tiered && image.config(&resource, "remote.storage.enable") != Some("true") {
+            if head.is_untiering
+                || head.is_tiered && image.config(&resource, "remote.storage.enable") != Some("true")
+            {
                 // The end of tiering deletes what the replicas have evicted.
                 uploads.expired_before = uploads.expired_before.max(head.checkpointed_end_offset);
             }
