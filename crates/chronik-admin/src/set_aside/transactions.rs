@@ -4,14 +4,18 @@
 use std::time::Duration;
 
 use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::OffsetForLeaderEpochRequest;
+use chronik_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use chronik_protocol::records::{BatchError, BatchIter};
-use chronik_types::{TimestampMs, TopicPartition};
+use chronik_types::{LeaderEpoch, TimestampMs, TopicPartition};
 
 use super::SetAsideFile;
 use super::reader::is_commit_marker;
 use crate::error::AdminError;
 use crate::layout::Layout;
-use crate::transactions::{ActiveProducer, find_hanging};
+use crate::transactions::{ActiveProducer, find_hanging, leader};
 
 /// Returns the hanging transactions whose commit markers are in these sorted files. `timeout` is per request.
 pub fn find_split_commits(
@@ -25,12 +29,19 @@ pub fn find_split_commits(
         let Some(first) = files.iter().map(|file| file.start_offset).min() else { continue };
         let id = files.first().map(|file| TopicPartition::new(file.topic.as_str(), file.partition));
         let Some(id) = id.filter(|id| layout.partition(id).is_some()) else { continue };
-        let mut open = find_hanging(client, layout, &[id], TimestampMs(i64::MAX), Deadline::after(timeout))?;
+        let mut open = find_hanging(
+            client,
+            layout,
+            std::slice::from_ref(&id),
+            TimestampMs(i64::MAX),
+            Deadline::after(timeout),
+        )?;
         open.retain(|it| it.transaction_start_offset < Some(first));
         // A marker after missing batches may belong to a later transaction.
         let runs = files.chunk_by(SetAsideFile::is_followed_by);
         for run in runs.filter(|run| run.first().is_some_and(|file| file.start_offset == first)) {
-            let found = read_run(client, run, &open, timeout)?;
+            let continues_leader = |epoch| Ok(end_of_epoch(client, layout, &id, epoch, timeout)? == first);
+            let found = read_run(client, run, &open, continues_leader, timeout)?;
             open.retain(|it| !found.iter().any(|other| other.producer_id == it.producer_id));
             committed.extend(found);
         }
@@ -38,20 +49,53 @@ pub fn find_split_commits(
     Ok(committed)
 }
 
-/// Returns the `open` transactions that consecutive files commit.
+/// The offset at which the leader's records of this leader epoch and earlier ones end.
+fn end_of_epoch(
+    client: &Client,
+    layout: &Layout,
+    id: &TopicPartition,
+    epoch: LeaderEpoch,
+    timeout: Duration,
+) -> Result<i64, AdminError> {
+    let action = "find the end of a leader epoch in";
+    let partition = OffsetForLeaderPartition {
+        partition: id.partition.get(),
+        current_leader_epoch: -1,
+        leader_epoch: epoch.get(),
+    };
+    let topics = vec![OffsetForLeaderTopic { topic: id.topic.to_string(), partitions: vec![partition] }];
+    let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+    let response = client.node(leader(layout, id, action)?, &request, Deadline::after(timeout))?;
+    match response.topics.first().and_then(|topic| topic.partitions.first()) {
+        Some(it) if it.error_code != 0 => {
+            Err(AdminError::rejected(format!("cannot {action} {id}"), it.error_code, None))
+        }
+        found => Ok(found.map_or(-1, |it| it.end_offset)),
+    }
+}
+
+/// Returns the `open` transactions that consecutive files commit, if their first batch follows the leader's last.
 fn read_run(
     client: &Client,
     run: &[SetAsideFile],
     open: &[ActiveProducer],
+    continues_leader: impl Fn(LeaderEpoch) -> Result<bool, AdminError>,
     timeout: Duration,
 ) -> Result<Vec<ActiveProducer>, AdminError> {
     let mut search = Search { open: open.iter().map(|it| (it, false)).collect(), committed: Vec::new() };
+    let mut is_checked = false;
     for file in run {
         let mut position = 0;
         while 0 <= position && !search.open.is_empty() {
             let chunk = file.read(client, position, Deadline::after(timeout))?;
             if 0 < chunk.corrupt_bytes {
                 return Ok(search.committed);
+            }
+            if let Some(first) = BatchIter::new(&chunk.batches).flatten().next().filter(|_| !is_checked) {
+                if !continues_leader(first.header.partition_leader_epoch)? {
+                    return Ok(Vec::new());
+                }
+                is_checked = true;
             }
             search.add(&chunk.batches).map_err(|error| file.invalid(&error))?;
             position = chunk.next_position;

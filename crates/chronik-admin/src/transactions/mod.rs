@@ -9,4 +9,5 @@ pub use coordinators::{
     validate_termination,
 };
 pub use hanging::{abort_transaction, commit_transaction, find_hanging, owning_transaction, validate_abort};
+pub(crate) use producers::leader;
 pub use producers::{ActiveProducer, describe_producers};

@@ -83,7 +83,7 @@ pub fn describe_producers(
 }
 
 /// Returns a partition's leader. `action` completes "cannot … PARTITION" in the error.
-pub(super) fn leader(layout: &Layout, id: &TopicPartition, action: &str) -> Result<i32, AdminError> {
+pub(crate) fn leader(layout: &Layout, id: &TopicPartition, action: &str) -> Result<i32, AdminError> {
     layout.partition(id).and_then(|partition| partition.leader).ok_or_else(|| AdminError::Unavailable {
         operation: format!("cannot {action} {id}"),
         reason: "the partition has no leader; run 'chronik status' for details".to_owned(),
