@@ -85,7 +85,9 @@ fn check(broker: &Broker, context: &RequestContext, request: &ApiVersionsRequest
     let Some(expected) = request.cluster_id.as_deref() else { return Ok(()) };
     let image = broker.cluster.metadata.image();
     if image.cluster_id() != Some(expected) {
-        if image.cluster_id().is_some() {
+        if image.cluster_id().is_some()
+            && context.connection.is_authenticated(broker.cluster.clock.now().monotonic)
+        {
             broker.cluster.check_issued(&image, UsedId::OtherCluster, context.connection.peer);
         }
     } else if request.node_id == broker.cluster.node_id().get() {
