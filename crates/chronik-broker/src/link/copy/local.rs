@@ -3,7 +3,7 @@
 use chronik_link::LinkError;
 use chronik_link::copy::MirrorLog;
 use chronik_log::{Log, ReadData, ReadRequest};
-use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use chronik_protocol::records::BatchHeader;
 use chronik_types::Offset;
 
 use crate::partition::Partition;
@@ -31,15 +31,24 @@ pub(super) fn local_header(log: &Log, offset: Offset) -> Result<Option<BatchHead
     let upper_bound_offset = log.log_end_offset();
     let request =
         ReadRequest { start_offset: offset, max_bytes: 1, at_least_one_batch: true, upper_bound_offset };
-    let header = match log.read(request).map_err(|error| unreadable(&error))?.data {
+    let bytes = match log.read(request).map_err(|error| unreadable(&error))?.data {
         ReadData::Empty => return Ok(None),
-        ReadData::Memory(batches) => BatchHeader::parse(batches.first().map_or(&[], |first| first)),
+        ReadData::Memory(batches) => batches.first().cloned().unwrap_or_default(),
         ReadData::File(region) => {
-            let mut bytes = [0; BATCH_HEADER_BYTES];
+            let mut bytes = vec![0; usize::try_from(region.len_bytes).unwrap_or(0)];
             let count =
                 region.file.read_at(&mut bytes, region.position).map_err(|error| unreadable(&error))?;
-            BatchHeader::parse(bytes.get(..count).unwrap_or_default())
+            bytes.truncate(count);
+            bytes.into()
         }
     };
-    Ok(Some(header.map_err(|error| unreadable(&error))?).filter(|header| header.base_offset <= offset))
+    // A corrupt batch would look like a truncation at the source.
+    let verify = |header: BatchHeader| {
+        header.check_crc(bytes.get(..header.size_bytes).unwrap_or(&bytes)).map(|()| header)
+    };
+    let header = BatchHeader::parse(&bytes).and_then(verify).map_err(|error| {
+        log.report_suspected_corruption(offset);
+        unreadable(&error)
+    })?;
+    Ok(Some(header).filter(|header| header.base_offset <= offset))
 }
