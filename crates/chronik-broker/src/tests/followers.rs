@@ -438,6 +438,19 @@ fn kip_101_a_follower_that_diverges_acknowledges_nothing() {
 }
 
 #[test]
+fn a_follower_whose_last_epoch_began_after_its_log_end_diverges() {
+    let fixture = three_brokers();
+    write(&fixture, batch("a")).unwrap();
+    write(&fixture, batch("b")).unwrap();
+    for node in [2, 1] {
+        elect_leader(&fixture, node);
+    }
+    write(&fixture, batch("c")).unwrap();
+    let diverging = only_partition(fixture.call(16, &follower_request(2, (1, 2)))).diverging_epoch;
+    assert_eq!((diverging.epoch, diverging.end_offset), (0, 2));
+}
+
+#[test]
 fn kip_320_a_fetch_with_an_older_epoch_is_fenced_and_a_newer_epoch_is_unknown() {
     let fixture = three_brokers();
     for node in [2, 1] {

@@ -472,6 +472,14 @@ fn divergence(
     if fetch.fetch_offset < start.get() {
         return Err(ErrorCode::OffsetOutOfRange);
     }
+    // No checksum covers a batch's epoch, so a follower's recovery may have adopted one that began later. The copy of a
+    // compacted log does not know where an epoch began.
+    let is_too_late = |own: &LeaderEpoch| is_replica && *own < epoch && !log.config().cleanup_policy.compact;
+    if let Some(own) = log.epoch_before(Offset(fetch.fetch_offset)).filter(is_too_late)
+        && end.leader_epoch == epoch
+    {
+        return Ok(end_of(own));
+    }
     let diverges = |end: &EpochEndOffset| {
         end.leader_epoch.get() < fetch.last_fetched_epoch || end.end_offset.get() < fetch.fetch_offset
     };
