@@ -213,8 +213,19 @@ fn a_late_member_reports_the_records_that_all_compared_members_lack() {
 #[test]
 fn a_late_leader_does_not_report_its_uncommitted_records() {
     let fixture = started();
+    update_isr(&fixture, &[1, 2, 3]);
     elect_leader(&fixture, 1);
     apply(&fixture, vec![SetPartitionLeader::new(TOPIC, INDEX, None).into()]);
+    assert!(reported_after_kills(&fixture).is_empty());
+}
+
+#[test]
+fn a_deposed_leader_does_not_report_its_uncommitted_records() {
+    let fixture = started();
+    update_isr(&fixture, &[1, 2, 3]);
+    for leader in [1, 2] {
+        elect_leader(&fixture, leader);
+    }
     assert!(reported_after_kills(&fixture).is_empty());
 }
 

@@ -524,7 +524,8 @@ impl Draft<'_> {
                 }
                 if has_elected_logs && partition.leader != leader {
                     partition.record_elected_log();
-                    partition.last_leader = leader.filter(|_| partition.leader.is_none());
+                    partition.last_leader =
+                        leader.filter(|_| partition.leader.is_none()).map(|node| (node, leader_epoch));
                 }
                 partition.reports = Arc::default();
             }
@@ -636,8 +637,8 @@ pub struct PartitionImage {
     /// The logs of the latest leaders that were elected although they may have lost records, oldest first. From
     /// [`GUARANTEE_FORMAT`] on.
     pub elected_logs: Arc<[ElectedLog]>,
-    /// The former leader of a partition that has none. From [`GUARANTEE_FORMAT`] on.
-    pub last_leader: Option<NodeId>,
+    /// The former leader of a partition that has none, and its last epoch. From [`GUARANTEE_FORMAT`] on.
+    pub last_leader: Option<(NodeId, LeaderEpoch)>,
     /// What the replicas have reported about their logs since the partition lost its leader.
     pub reports: Arc<[LogReport]>,
     /// The members of the ISR and the ELR that have kept their place after an unclean exit, until they lead or rejoin the
@@ -744,6 +745,8 @@ pub(super) struct PartitionMessage {
     elected_logs: Vec<ElectedLog>,
     #[prost(int32, optional, tag = "19")]
     last_leader: Option<i32>,
+    #[prost(int32, tag = "20")]
+    last_leader_epoch: i32,
 }
 
 impl PartitionImage {
@@ -758,7 +761,8 @@ impl PartitionImage {
             recovery_count: self.recovery_count,
             recovery_epoch: self.recovery_epoch.map(LeaderEpoch::get),
             elected_logs: self.elected_logs.to_vec(),
-            last_leader: self.last_leader.map(NodeId::get),
+            last_leader: self.last_leader.map(|(node, _)| node.get()),
+            last_leader_epoch: self.last_leader.map_or(0, |(_, epoch)| epoch.get()),
             reports: self.reports.to_vec(),
             rebooted: numbers(&self.rebooted),
             last_in_sync: self.last_in_sync.map(BrokerEpoch::get),
@@ -793,7 +797,9 @@ impl PartitionImage {
             is_recovering: message.is_recovering,
             recovery_count: message.recovery_count,
             recovery_epoch: message.recovery_epoch.map(LeaderEpoch),
-            last_leader: message.last_leader.map(NodeId),
+            last_leader: message
+                .last_leader
+                .map(|node| (NodeId(node), LeaderEpoch(message.last_leader_epoch))),
             elected_logs: if message.elected_logs.is_empty() {
                 Arc::default()
             } else {

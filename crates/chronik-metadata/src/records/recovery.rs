@@ -78,12 +78,18 @@ pub struct ElectedLog {
     /// Empty if the replica had not reported.
     #[prost(message, required, tag = "2")]
     report: LogReport,
+    /// The election cannot have lost records of earlier epochs.
+    #[prost(int32, tag = "3")]
+    first_epoch: i32,
 }
 
 impl ElectedLog {
     /// Whether the log lacked a record. `None` if it had deleted or evicted that offset, or has not reported its epoch.
     fn lacks(&self, epoch: LeaderEpoch, offset: i64) -> Option<bool> {
         let LogReport { start_offset, end_offset, gaps, .. } = &self.report;
+        if epoch.get() < self.first_epoch {
+            return None;
+        }
         if *end_offset <= offset
             || gaps.iter().any(|gap| (gap.start_offset..gap.end_offset).contains(&offset))
         {
@@ -185,19 +191,25 @@ impl PartitionImage {
 
     /// Keeps the report of a leader that was just elected, unless it is trusted to have all committed records.
     ///
-    /// Enough distrusted members have them all together. A late member can then have more only if the last leader has
-    /// lost records too, or if it is that leader, whose uncommitted records must raise no alert.
+    /// Enough distrusted members have them all together, and the uncommitted records of a late one must raise no alert.
+    /// So its records count as lost only if the last leader has written them, and lacks them now.
     pub(super) fn record_elected_log(&mut self) {
-        let has_compared_last = self.last_leader.is_none_or(|last| self.report_of(last).is_some());
-        let is_untrusted =
-            |it: &NodeId| self.may_leader_lack_records() || self.rebooted.contains(it) && has_compared_last;
-        let Some(leader) = self.leader.filter(is_untrusted) else { return };
+        let Some(leader) = self.leader else { return };
+        let first_epoch = match self.last_leader {
+            _ if self.may_leader_lack_records() => 0,
+            Some((last, epoch)) if self.rebooted.contains(&leader) && self.report_of(last).is_some() => {
+                epoch.get()
+            }
+            _ => return,
+        };
         let report = self.report_of(leader).cloned().unwrap_or_default();
-        // An earlier log matters only for the offsets that this one does not describe.
-        let earlier = self.elected_logs.iter().filter(|it| it.report.start_offset < report.start_offset);
+        // An earlier recovery matters only for the records that this one does not describe.
+        let earlier = self.elected_logs.iter().filter(|it| {
+            it.first_epoch == 0 && (0 < first_epoch || it.report.start_offset < report.start_offset)
+        });
         let mut logs: Vec<_> = earlier.cloned().collect();
         logs.drain(..logs.len().saturating_sub(ELECTED_LOGS_MAX - 1));
-        logs.push(ElectedLog { leader_epoch: self.leader_epoch.get(), report });
+        logs.push(ElectedLog { leader_epoch: self.leader_epoch.get(), report, first_epoch });
         self.elected_logs = logs.into();
     }
 
@@ -210,8 +222,8 @@ impl PartitionImage {
     /// `matched_in` do not count.
     pub fn may_have_lost(&self, epoch: LeaderEpoch, offset: Offset, matched_in: LeaderEpoch) -> bool {
         let since = epoch.max(matched_in);
-        if self.elected_logs.is_empty() {
-            return Some(since) < self.recovery_epoch;
+        if self.elected_logs.iter().all(|it| 0 < it.first_epoch) && Some(since) < self.recovery_epoch {
+            return true;
         }
         let mut later = self.elected_logs.iter().rev().take_while(|it| since.get() < it.leader_epoch);
         later.find_map(|it| it.lacks(epoch, offset.get())).unwrap_or(false)
