@@ -312,7 +312,7 @@ impl Partitions {
             .dirs()
             .set_rules(DirRules { is_first_only: image.format_version() < PARITY_FORMAT, cordoned });
         if GUARANTEE_FORMAT <= image.format_version() {
-            self.logs.extend_checkpoints();
+            self.logs.use_guarantee_format();
         }
         if let Some(cluster_id) = image.cluster_id() {
             self.logs.dirs().set_cluster_id(cluster_id);

@@ -159,7 +159,7 @@ fn put_log(
         &log.partition,
         log.topic_id(),
         offsets.map(Offset::get),
-        (segments, log.dir.shared.extends_checkpoints.load(Ordering::Acquire).then(|| log.holes())),
+        (segments, log.dir.shared.has_guarantee_format.load(Ordering::Acquire).then(|| log.holes())),
         epochs,
         Some(producers),
     );
@@ -216,7 +216,9 @@ fn put_partition(
     }
     if let Some(holes) = holes {
         put_len(out, holes.len());
-        holes.into_iter().for_each(|hole| put_i64(out, hole));
+        for hole in holes {
+            put_i64(out, hole);
+        }
     }
 }
 

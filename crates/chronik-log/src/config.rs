@@ -153,6 +153,9 @@ pub struct ManagerOptions {
     /// The operating system's boot id (`/proc/sys/kernel/random/boot_id`). If it has changed since the last checkpoint,
     /// recovery trusts only synced data and validates the rest.
     pub boot_id: String,
+    /// Whether no node can return to 0.6.0. Checkpoints then include the holes and the checksums of transaction indexes,
+    /// and recovery sets aside what it drops.
+    pub has_guarantee_format: bool,
     /// The interval between checkpoints.
     pub checkpoint_interval_ms: u64,
     /// A checkpoint is written early once this many bytes have been appended since the last one. This bounds the data
@@ -205,6 +208,7 @@ impl From<&Settings> for ManagerOptions {
     fn from(settings: &Settings) -> Self {
         Self {
             boot_id: String::new(),
+            has_guarantee_format: false,
             checkpoint_interval_ms: 5_000,
             checkpoint_bytes_max: 64 * 1024 * 1024,
             background_sync_interval_ms: 60_000,

@@ -70,8 +70,8 @@ pub(crate) struct Shared {
     pub(crate) placement: Placement,
     /// Held while a log's config is replaced.
     pub(crate) synced_topics: Mutex<SyncedTopics>,
-    /// See [`LogManager::extend_checkpoints`](crate::LogManager::extend_checkpoints).
-    pub(crate) extends_checkpoints: AtomicBool,
+    /// See [`LogManager::use_guarantee_format`](crate::LogManager::use_guarantee_format).
+    pub(crate) has_guarantee_format: AtomicBool,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
@@ -87,6 +87,7 @@ impl Shared {
             active_files: ActiveFiles::new(options.active_files_max),
             tail_memory: Arc::new(MemoryBudget::new(options.tail_memory_bytes_max)),
             read_ahead: MemoryBudget::new(crate::reader::QUEUED_BYTES_MAX),
+            has_guarantee_format: AtomicBool::new(options.has_guarantee_format),
             options,
             counters: LogCounters::default(),
             producer_limits: ProducerLimits::default(),
@@ -103,7 +104,6 @@ impl Shared {
             set_aside: SetAside::default(),
             placement,
             synced_topics: Mutex::default(),
-            extends_checkpoints: AtomicBool::new(false),
             has_lost_records: AtomicBool::new(false),
             next_file_generation: AtomicU64::new(0),
             renamed_count: AtomicU64::new(0),

@@ -108,9 +108,9 @@ impl LogManager {
         self.holds_deletions.load(Ordering::Acquire)
     }
 
-    /// Makes checkpoints include the checksums of transaction indexes, and the holes. Call it once no node can return to 0.6.0.
-    pub fn extend_checkpoints(&self) {
-        self.shared.extends_checkpoints.store(true, Ordering::Release);
+    /// Sets [`ManagerOptions::has_guarantee_format`](crate::ManagerOptions::has_guarantee_format) after the start.
+    pub fn use_guarantee_format(&self) {
+        self.shared.has_guarantee_format.store(true, Ordering::Release);
     }
 
     /// The partition's log, if there is one.

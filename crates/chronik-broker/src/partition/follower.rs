@@ -108,8 +108,15 @@ impl Partition {
             );
         }
         let end = if restarts { Offset::ZERO } else { offset };
+        // In earlier formats, nothing would tell the records that the leader has compacted away from lost ones.
+        let keeps_nothing = restarts
+            && !replacement.diverges
+            && self.services.metadata.image().format_version() < chronik_metadata::GUARANTEE_FORMAT
+            && !self.predates_untrusted_leader();
         let replacement = Replacement { diverges: replacement.diverges && !restarts, ..replacement };
-        let truncated = self.drop_records(now, end, replacement, || self.log.truncate_to(now, end));
+        let truncate = || self.log.truncate_to(now, end);
+        let truncated =
+            if keeps_nothing { truncate() } else { self.drop_records(now, end, replacement, truncate) };
         truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
         self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));

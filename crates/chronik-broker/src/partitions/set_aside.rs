@@ -58,7 +58,7 @@ struct Verdict<'a> {
     evidence: Evidence,
     /// The bucket lacks the uploaded records from here on.
     found_end: Offset,
-    is_compacted: bool,
+    is_compacted: &'a dyn Fn() -> bool,
     may_have_gaps: bool,
 }
 
@@ -70,11 +70,11 @@ impl Verdict<'_> {
         let uploaded_in = head.and_then(|head| head.contents.as_ref()).map(|it| it.epoch_at(offset.get()));
         match (absence, uploaded_in) {
             (Absence::DivergedAt(at), _) => was_dropped || at < self.evidence.committed_end,
-            (Absence::Skipped, _) => was_dropped || self.may_have_gaps || !self.is_compacted,
+            (Absence::Skipped, _) => was_dropped || self.may_have_gaps || !(self.is_compacted)(),
             (Absence::Unknown, None) => was_dropped || self.may_have_gaps,
             // Each leader adopts the uploaded records.
             (Absence::Unknown, Some(Some(uploaded))) if uploaded == epoch => self.found_end <= offset,
-            (Absence::Unknown, Some(Some(_))) if !self.is_compacted => {
+            (Absence::Unknown, Some(Some(_))) if !(self.is_compacted)() => {
                 was_dropped || offset < self.evidence.committed_end
             }
             (Absence::Unknown, Some(_)) => was_dropped || self.found_end <= offset,
@@ -121,11 +121,12 @@ impl Partitions {
 
     fn settle_files(&self) {
         let image = self.cluster.metadata.image();
-        self.logs.examine_stray_dirs(|name, topic_id| {
-            let topic = topic_of_log(&image, name, topic_id.unwrap_or(TopicId::ZERO))?;
-            (GUARANTEE_FORMAT <= image.format_version() && topic.partition(name.partition).is_some())
-                .then_some(topic.id)
-        });
+        if GUARANTEE_FORMAT <= image.format_version() {
+            self.logs.examine_stray_dirs(|name, topic_id| {
+                let topic = topic_of_log(&image, name, topic_id.unwrap_or(TopicId::ZERO))?;
+                topic.partition(name.partition).map(|_| topic.id)
+            });
+        }
         let (filling, mut earlier) = (self.logs.dirs().filling(), self.set_aside_jobs.progress.lock());
         let mut remaining = BTreeMap::new();
         let offline = self.logs.dirs().offline();
@@ -171,14 +172,14 @@ impl Partitions {
             return self.logs.split_set_aside(file, &|_, _, _| true);
         };
         let key = PartitionKey { topic_id: file.topic_id, index: file.partition };
-        let mut verdict = Verdict {
+        let verdict = Verdict {
             state,
             head: image.remote_head(key).map(|head| &**head),
             evidence: file
                 .evidence
                 .unwrap_or(Evidence { committed_end: Offset(i64::MAX), matched_in: LeaderEpoch::NONE }),
             found_end: file.offsets.end,
-            is_compacted: self.cluster.log_config_of(image, &name.topic).cleanup_policy.compact,
+            is_compacted: &|| self.cluster.log_config_of(image, &name.topic).cleanup_policy.compact,
             may_have_gaps: false,
         };
         if !is_replica(state) {
@@ -191,11 +192,20 @@ impl Partitions {
             return Ok(None);
         };
         let log = partition.log();
+        if log.hole().is_some() {
+            return Ok(None);
+        }
         let Some(found_end) = self.find_in_bucket(file, log.log_start_offset(), verdict.head, progress)
         else {
             return Ok(None);
         };
-        (verdict.found_end, verdict.may_have_gaps) = (found_end, partition.may_have_gaps());
+        let is_compacted = || log.config().cleanup_policy.compact;
+        let verdict = Verdict {
+            found_end,
+            may_have_gaps: partition.may_have_gaps(),
+            is_compacted: &is_compacted,
+            ..verdict
+        };
         let is_lost = |epoch, offset, absence| verdict.is_lost(epoch, offset, absence);
         self.logs.settle_set_aside(file, log, || partition.is_caught_up(), &is_lost)
     }

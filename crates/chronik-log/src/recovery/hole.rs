@@ -72,7 +72,7 @@ impl Recovery<'_> {
             return Vec::new();
         };
         // The next checkpoint may be written before the metadata format is known.
-        self.dir.shared.extends_checkpoints.store(true, Ordering::Release);
+        self.dir.shared.has_guarantee_format.store(true, Ordering::Release);
         let is_open = |hole: &i64| {
             *hole < self.truncation_offset().unwrap_or(i64::MAX)
                 && !segments.iter().any(|it| (it.base_offset..it.next_offset).contains(hole))

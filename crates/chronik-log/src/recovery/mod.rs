@@ -31,9 +31,10 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use chronik_disk::{DirEntry, OpenMode};
-use chronik_types::{LeaderEpoch, Now, TopicId, TopicPartition};
+use chronik_types::{LeaderEpoch, Now, PartitionIndex, TopicId, TopicPartition};
 
 use crate::checkpoint::PartitionCheckpoint;
 use crate::dir::LogDir;
@@ -43,6 +44,7 @@ use crate::log::{Log, LogParts, replace_unsynced};
 use crate::partition_metadata;
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
+use crate::set_aside::Keep;
 use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{AbortedTransaction, LogConfig, LogError, holes, names};
 
@@ -257,11 +259,8 @@ impl Recovery<'_> {
         if !lost.is_empty() {
             self.persist_holes()?;
         }
-        if let Some(from) = dropped_from.filter(|_| topic_id != TopicId::ZERO) {
-            let key = (topic_id, self.partition.partition);
-            self.dir.set_segments_aside((&self.path, from), key, LeaderEpoch::NONE, |disk, from, to| {
-                disk.rename(from, to)
-            })?;
+        if let Some((from, key)) = dropped_from.zip(self.set_aside_key()) {
+            self.dir.set_segments_aside((&self.path, from), key, LeaderEpoch::NONE, Keep::Rename)?;
         }
         self.remove_segments(&lost)?;
         let offsets = self.recover_offsets(&mut segments)?;
@@ -411,6 +410,12 @@ impl Recovery<'_> {
     fn known_segment(&self, base_offset: i64) -> Option<&Segment> {
         let segments = &self.prior.checkpoint.as_ref()?.segments;
         segments.get(segments.binary_search_by_key(&base_offset, |segment| segment.base_offset).ok()?)
+    }
+
+    /// The partition under which dropped batches are set aside. Without a topic id, nothing shows whose they are.
+    fn set_aside_key(&self) -> Option<(TopicId, PartitionIndex)> {
+        (self.topic_id != TopicId::ZERO && self.dir.shared.has_guarantee_format.load(Ordering::Acquire))
+            .then_some((self.topic_id, self.partition.partition))
     }
 
     /// Whether an earlier segment is corrupt and the following data is not known to be synced.

@@ -195,6 +195,9 @@ impl Recovery<'_> {
                     self.record_hole(segment.next_offset, next_base);
                 }
             }
+            if let Some(key) = self.set_aside_key() {
+                self.dir.set_rest_aside((&path, &*file), segment, len, key)?;
+            }
             tracing::warn!(path = %path.display(), position, lost_bytes, reason = %error, "truncating the segment at its first incomplete or corrupt batch");
         }
         if segment.size_bytes < len {

@@ -28,7 +28,7 @@ impl Recovery<'_> {
         let listed = std::mem::take(&mut segment.txn_index);
         if listed.has_listed_checksum() {
             // The next checkpoint may be written before the metadata format is known.
-            self.dir.shared.extends_checkpoints.store(true, Ordering::Release);
+            self.dir.shared.has_guarantee_format.store(true, Ordering::Release);
         }
         if self.file_len(base_offset, names::TXN_INDEX).is_none() && known_count.unwrap_or(0) == 0 {
             return Ok(());

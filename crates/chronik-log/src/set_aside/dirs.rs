@@ -1,15 +1,17 @@
-//! Partition directories that have no log: stray ones, and those that could not be recovered.
+//! Sets aside the segments that belong to no log: those that recovery drops, and those of stray or unreadable directories.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use chronik_disk::{DirEntry, DiskFile, OpenMode};
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
-use super::{Evidence, Keep, SetAside, SetAsideFile};
+use super::{Evidence, Keep, SetAside, SetAsideFile, TEMPORARY, copy};
 use crate::dir::LogDir;
 use crate::scan::{BatchWalker, ScanError};
+use crate::segment::Segment;
 use crate::{LogError, LogManager, names, partition_metadata};
 
 /// In a stray directory: shows that its segments were set aside, so that discarded records do not return.
@@ -120,11 +122,51 @@ impl LogManager {
         matched_in: LeaderEpoch,
     ) -> Result<(), LogError> {
         let dir = self.online_dir(path.parent().unwrap_or(path))?;
-        dir.set_segments_aside((path, i64::MIN), key, matched_in, |disk, from, to| disk.hard_link(from, to))
+        dir.set_segments_aside((path, i64::MIN), key, matched_in, Keep::Link)
     }
 }
 
 impl LogDir {
+    /// Durably sets the bytes after the recovered part of a segment aside, if they have an intact batch.
+    pub(crate) fn set_rest_aside(
+        &self,
+        (path, contents): (&Path, &dyn DiskFile),
+        recovered: &Segment,
+        len_bytes: u64,
+        (topic_id, partition): (TopicId, PartitionIndex),
+    ) -> Result<(), LogError> {
+        let (start, position) = (Offset(recovered.next_offset), recovered.size_bytes);
+        let failed = |source| LogError::io("set aside the records of", path, source);
+        let walker = BatchWalker::headers(contents, position, len_bytes);
+        let intact = walker.search_after(position, |it| start <= it.base_offset).map_err(failed)?;
+        let Some(intact) = intact else { return Ok(()) };
+        let last = last_batch(contents, intact.position..len_bytes).map_err(failed)?.unwrap_or(intact.header);
+        let (_changing, temporary) = (self.shared.set_aside.changing.lock(), self.path.join(TEMPORARY));
+        let write = || {
+            self.disk.remove_file_if_exists(&temporary)?;
+            let copied = self.open(&temporary, OpenMode::CreateNew)?;
+            copy(contents, position..len_bytes, &*copied).map(|()| copied)
+        };
+        let copied = write().map_err(|source| {
+            drop(self.disk.remove_file(&temporary));
+            self.write_failed("write", &temporary, source)
+        })?;
+        copied.sync_data().map_err(|source| self.sync_failed(&temporary, source))?;
+        let leader_epoch = last.partition_leader_epoch;
+        let file = SetAsideFile {
+            log_dir: self.path.clone(),
+            topic_id,
+            partition,
+            offsets: start..end_of(&last).max(end_of(&intact.header)),
+            leader_epoch,
+            size_bytes: len_bytes.saturating_sub(position),
+            is_pending: true,
+            evidence: Some(Evidence { committed_end: Offset::ZERO, matched_in: leader_epoch }),
+        };
+        self.add_set_aside(&temporary, file, Keep::Rename)?;
+        self.sync_entries()
+    }
+
     /// Durably sets the segments of a partition's directory aside, from a base offset on. It starts with the last.
     pub(crate) fn set_segments_aside(
         &self,
@@ -140,7 +182,7 @@ impl LogDir {
             let source = path.join(&entry.name);
             let contents = self.open(&source, OpenMode::ReadWrite).map_err(failed)?;
             contents.sync_data().map_err(|error| self.sync_failed(&source, error))?;
-            let last = last_batch(&*contents, entry.len_bytes).map_err(failed)?;
+            let last = last_batch(&*contents, 0..entry.len_bytes).map_err(failed)?;
             segments.extend(last.map(|last| (source, entry.len_bytes, base_offset, last)));
         }
         segments.sort_by_key(|(_, _, base_offset, _)| *base_offset);
@@ -152,8 +194,7 @@ impl LogDir {
                 log_dir: self.path.clone(),
                 topic_id,
                 partition,
-                offsets: Offset(base_offset)
-                    ..Offset(last.last_offset().map_or(0, Offset::get).saturating_add(1)),
+                offsets: Offset(base_offset)..end_of(&last),
                 leader_epoch: last.partition_leader_epoch,
                 size_bytes,
                 is_pending: true,
@@ -169,9 +210,13 @@ impl LogDir {
     }
 }
 
+fn end_of(batch: &BatchHeader) -> Offset {
+    Offset(batch.last_offset().map_or(0, Offset::get).saturating_add(1))
+}
+
 /// The last batch of a segment whose header is readable.
-fn last_batch(contents: &dyn DiskFile, size_bytes: u64) -> io::Result<Option<BatchHeader>> {
-    let (mut walker, mut last) = (BatchWalker::headers(contents, 0, size_bytes), None);
+fn last_batch(contents: &dyn DiskFile, bytes: Range<u64>) -> io::Result<Option<BatchHeader>> {
+    let (mut walker, mut last) = (BatchWalker::headers(contents, bytes.start, bytes.end), None);
     loop {
         match walker.next_header() {
             Ok(Some(found)) => last = Some(found.header),
@@ -182,7 +227,7 @@ fn last_batch(contents: &dyn DiskFile, size_bytes: u64) -> io::Result<Option<Bat
                     last.and_then(|last: BatchHeader| last.last_offset()) < Some(it.base_offset)
                 };
                 let next = walker.search_after(position, follows)?;
-                walker.seek(next.map_or(size_bytes, |it| it.position));
+                walker.seek(next.map_or(bytes.end, |it| it.position));
             }
         }
     }

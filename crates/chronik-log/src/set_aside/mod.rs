@@ -30,8 +30,12 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// In a log directory: the file that is being written.
 const TEMPORARY: &str = "set-aside_new.tmp";
 
-/// Gives a file another name: [`Disk::hard_link`] or [`Disk::rename`].
-pub(crate) type Keep = fn(&dyn Disk, &Path, &Path) -> io::Result<()>;
+/// How a file gets its name among the set-aside ones.
+#[derive(Clone, Copy)]
+pub(crate) enum Keep {
+    Link,
+    Rename,
+}
 
 /// The records that a log is about to drop.
 #[derive(Clone, Debug)]
@@ -207,8 +211,11 @@ impl LogDir {
     fn add_set_aside(&self, source: &Path, file: SetAsideFile, keep: Keep) -> Result<(), LogError> {
         let path = file.path();
         if !self.disk.exists(&path).unwrap_or(false) {
-            keep(&*self.disk, source, &path)
-                .map_err(|it| LogError::io("set aside the records of", source, it))?;
+            let kept = match keep {
+                Keep::Link => self.disk.hard_link(source, &path),
+                Keep::Rename => self.disk.rename(source, &path),
+            };
+            kept.map_err(|it| LogError::io("set aside the records of", source, it))?;
         }
         self.shared.set_aside.files.lock().insert(path, file);
         Ok(())

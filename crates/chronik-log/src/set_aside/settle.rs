@@ -7,7 +7,7 @@ use chronik_disk::OpenMode;
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{LeaderEpoch, Offset};
 
-use super::SetAsideFile;
+use super::{Keep, SetAsideFile};
 use crate::file_cache::FileKind;
 use crate::reader::choose_segment;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
@@ -69,7 +69,7 @@ impl LogManager {
             if !offsets.is_empty() && file.evidence.is_some() {
                 let part = SetAsideFile { offsets, ..file.clone() };
                 // These records are not lost, so a failure must not delay the report of the others.
-                drop(dir.add_set_aside(&file.path(), part, |disk, from, to| disk.hard_link(from, to)));
+                drop(dir.add_set_aside(&file.path(), part, Keep::Link));
             }
         }
         dir.sync_entries()?;

@@ -222,7 +222,7 @@ fn a_damaged_transaction_index_is_rebuilt_and_never_read_as_complete() {
                 damages.iter().flat_map(|it| ["", "K", "R"].map(|event| (it, event)))
             {
                 let node = file_backed(small_segments());
-                node.manager.extend_checkpoints();
+                node.manager.use_guarantee_format();
                 write(&node, script);
                 let node = run(node, "S");
                 let read = |node: &Node, base_offset| {

@@ -2,7 +2,8 @@
 
 use crate::common::*;
 use chronik_disk::{Crash, Disk, Fault, FaultRule, OpenMode, Operation, SimDisk};
-use chronik_log::{AppendOrigin, LogConfig};
+use chronik_log::{AppendOrigin, LogConfig, ManagerOptions, read_set_aside_batches};
+use chronik_protocol::records::BatchIter;
 use chronik_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 /// Before the first checkpoint, only the later segments show that a log's first segment is missing.
@@ -68,25 +69,32 @@ fn hole_outlasts_the_deletion_of_its_file() {
     let hole = bases(&node.disk)[1];
     node.disk.remove_file(&segment(hole, "log")).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
-    node.manager.extend_checkpoints();
+    node.manager.use_guarantee_format();
     node.manager.shutdown(now_at(0)).unwrap();
     node.disk.remove_file(&partition_dir().join("hole")).unwrap();
     assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset(hole)));
 }
 
 #[test]
-fn segments_after_lost_data_are_set_aside() {
-    let node = Node::new(small_segments());
-    append_values(&node.log(), 40);
-    node.log().sync().unwrap();
-    let bases = bases(&node.disk);
-    node.disk.remove_file(&segment(bases[1], "log")).unwrap();
-    node.disk.sync_dir(&partition_dir()).unwrap();
-    let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
-    assert_eq!(node.log().log_end_offset(), Offset(bases[1]));
-    let files = node.manager.set_aside_files();
-    let starts: Vec<_> = files.iter().map(|file| file.offsets.start.get()).collect();
-    assert_eq!((&starts[..], files.last().unwrap().offsets.end), (&bases[2..], Offset(40)));
+fn batches_after_lost_data_are_set_aside() {
+    for is_deleted in [true, false] {
+        let node = Node::new(small_segments());
+        append_values(&node.log(), 40);
+        node.log().sync().unwrap();
+        let (bases, disk) = (bases(&node.disk), node.disk.clone());
+        let path = segment(bases[1], "log");
+        if is_deleted { disk.remove_file(&path) } else { disk.corrupt(&path, 65, 1) }.unwrap();
+        disk.sync_dir(&partition_dir()).unwrap();
+        disk.crash(Crash::PowerLoss { seed: 1 });
+        drop(node);
+        let options = ManagerOptions { has_guarantee_format: true, ..options("boot-2") };
+        let node = Node::with_options(disk, small_segments(), options);
+        assert_eq!(node.log().log_end_offset(), Offset(bases[1]));
+        let batches = read_set_aside_batches(&node.disk, &dir(), TOPIC_ID, partition().partition).unwrap();
+        let offsets: Vec<_> =
+            BatchIter::new(&batches).map(|it| it.unwrap().header.base_offset.get()).collect();
+        assert_eq!(offsets, Vec::from_iter(if is_deleted { bases[2] } else { bases[1] + 1 }..40));
+    }
 }
 
 /// After a power loss drops synced records, new appends at those offsets are not covered by the checkpoint's recovery

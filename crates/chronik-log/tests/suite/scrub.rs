@@ -192,8 +192,9 @@ fn a_segment_without_index_entries_is_scrubbed_to_its_end() {
 fn corruption_that_blocks_a_truncation_is_found_although_it_is_not_committed() {
     let node = replica();
     let (log, end) = (node.log(), i64::from(BATCH_COUNT));
-    (BATCH_COUNT..BATCH_COUNT + 2)
-        .for_each(|at| drop(append(&log, idempotent(1, 0, at, &[b"late"])).unwrap()));
+    for at in BATCH_COUNT..BATCH_COUNT + 2 {
+        append(&log, idempotent(1, 0, at, &[b"late"])).unwrap();
+    }
     let path = segment(*bases(&node.disk).iter().rfind(|base| **base <= end).unwrap(), "log");
     let position = *starts(&node, &path).iter().nth_back(2).unwrap();
     node.disk.corrupt_reversibly(&path, position + 10, 0x10).unwrap();

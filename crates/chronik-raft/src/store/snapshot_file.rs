@@ -58,9 +58,12 @@ impl SnapshotFile {
             position_bytes: position_bytes as u64,
             reason: reason.to_owned(),
         };
-        let contents = Bytes::from(disk.read_file(path).map_err(|source| match source.kind() {
-            std::io::ErrorKind::NotFound => corrupt(0, "it is missing"),
-            _ => StoreError::io("read", path, source),
+        let contents = Bytes::from(disk.read_file(path).map_err(|source| {
+            if source.kind() == std::io::ErrorKind::NotFound {
+                corrupt(0, "it is missing")
+            } else {
+                StoreError::io("read", path, source)
+            }
         })?);
         let short = |_: WireError| corrupt(contents.len(), "its header is truncated");
         let mut reader = Reader::new("a snapshot file", contents.clone());
