@@ -66,7 +66,9 @@ def test_damage_to_any_file_of_the_leader_costs_no_record(binary: Path, is_delet
             else:
                 assert node.stop() == 0
             if path := files_by_kind(node).get(kind):
-                print(path, path.unlink() if is_deleted else flip_a_bit(path, rng))
+                print(path, "is deleted" if is_deleted else flip_a_bit(path, rng))
+                if is_deleted:
+                    path.unlink()
             start_as_advised(node)
         topic.check()
         Tool(binary, cluster.bootstrap).text("status", "--wait=60s")

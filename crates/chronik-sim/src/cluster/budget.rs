@@ -129,6 +129,8 @@ pub(super) struct Damage {
     leader_end: Option<Offset>,
     /// Whether it may have destroyed the only copy of uncommitted records.
     pub(super) is_of_only_copy: bool,
+    /// Whether it is a flipped bit in a batch, which consumers may read.
+    pub(super) is_in_batch: bool,
     /// A bit that no checksum covers.
     pub(super) flipped: Option<FlippedBit>,
 }
@@ -142,6 +144,10 @@ impl Node {
     /// Whether its metadata log may lack data that it had.
     pub(super) fn has_damaged_metadata(&self) -> bool {
         self.damages.iter().any(|it| it.scope == Scope::Node && it.replica.is_none())
+    }
+
+    pub(super) fn has_flipped_batch(&self) -> bool {
+        self.damages.iter().any(|it| it.is_in_batch)
     }
 
     /// Its log of a partition, if it is running and has one.
@@ -223,6 +229,7 @@ impl World {
             applied_index: applied.max().unwrap_or_default(),
             leader_end: None,
             is_of_only_copy: false,
+            is_in_batch: false,
             flipped: None,
         };
         self.nodes[node].damages.push(damage);

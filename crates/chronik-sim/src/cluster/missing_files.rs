@@ -213,6 +213,10 @@ impl World {
             }
             target => (self.nodes[node].disk.clone(), target),
         };
+        // No checksum covers a base offset, so nothing shows that it has moved if gaps are normal.
+        let logs = || self.nodes.iter().filter_map(|node| node.log(replica.key));
+        let allows_gaps = logs().any(|log| log.config().cleanup_policy.compact || log.config().has_gaps);
+        let target = if target == Target::HeaderBit && allows_gaps { Target::RecordBit } else { target };
         let segments = segments(&disk, &replica.name.to_string());
         let Some((target, path)) = target.choose(&disk, &segments, &mut self.missing.rng) else {
             return false;
@@ -225,12 +229,11 @@ impl World {
             path.display(),
             if running.is_some() { "running" } else { "stopped" }
         ));
-        if let Some(damage) = self.nodes[node].damages.last_mut().filter(|_| target == Target::HeaderBit) {
-            damage.flipped = outcome.ok().flatten();
-        }
-        if matches!(target, Target::RecordBit | Target::HeaderBit) {
+        let is_in_batch = matches!(target, Target::RecordBit | Target::HeaderBit);
+        if let Some(damage) = self.nodes[node].damages.last_mut().filter(|_| is_in_batch) {
+            damage.is_in_batch = true;
+            damage.flipped = outcome.ok().flatten().filter(|_| target == Target::HeaderBit);
             self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
-            self.nodes[node].has_flipped_batch = true;
         }
         if let Some(incarnation) = running.filter(|_| target.is_of_node()) {
             let at_ms = self.now_ms + self.missing.rng.below(UNNOTICED_MS_MAX);

@@ -120,8 +120,6 @@ pub(super) struct Node {
     rejected_before: u64,
     /// The losses that the node has not recovered from.
     pub(super) damages: Vec<Damage>,
-    /// Whether one of them is a flipped bit in a batch, which consumers may read.
-    pub(super) has_flipped_batch: bool,
     /// Whether a sync has failed, which only a restart repairs.
     pub(super) sync_failed: bool,
     /// The number of failed syncs before the process started.
@@ -172,7 +170,6 @@ impl Node {
             full_until_ms: 0,
             rejected_before: 0,
             damages: Vec::new(),
-            has_flipped_batch: false,
             sync_failed: false,
             failed_syncs_before: 0,
             is_stopping: false,

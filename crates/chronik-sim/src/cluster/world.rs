@@ -321,11 +321,8 @@ impl World {
                 self.check_remote();
                 self.operate_tables();
                 self.commit_positions();
-                for node in &mut self.nodes {
-                    node.has_flipped_batch &= !node.damages.is_empty();
-                    if node.has_flipped_batch {
-                        self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
-                    }
+                if self.nodes.iter().any(Node::has_flipped_batch) {
+                    self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
                 }
                 self.at(self.now_ms + CHECK_INTERVAL_MS, Event::Check);
             }

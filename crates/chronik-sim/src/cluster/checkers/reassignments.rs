@@ -123,7 +123,7 @@ impl Checkers {
             };
             if leader_epoch != state.leader_epoch
                 || committed <= log.log_start_offset().get()
-                || node.has_flipped_batch
+                || node.has_flipped_batch()
             {
                 continue;
             }

@@ -227,8 +227,10 @@ fn position_of(segment: &[u8], offset: i64) -> usize {
             (position, next_offset) = (position + 1, None);
             continue;
         };
-        let (base, last) =
-            (batch.header.base_offset.get(), batch.header.last_offset().map_or(-1, |it| it.get()));
+        let (base, last) = (
+            batch.header.base_offset.get(),
+            batch.header.last_offset().map_or(-1, chronik_types::Offset::get),
+        );
         // Only compaction leaves a gap at that offset. A flipped base offset is followed by a lower one.
         let next = BatchIter::new(&segment[position + batch.bytes.len()..]).next().and_then(Result::ok);
         let is_moved =
