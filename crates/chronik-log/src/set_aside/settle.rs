@@ -96,7 +96,9 @@ impl LogManager {
             let (offsets, epoch, header) = match walker.next_batch() {
                 Ok(Some((found, _))) if file.covers(&found.header) && 0 < found.header.record_count => {
                     let end = Offset(found.last_offset().saturating_add(1));
-                    (found.header.base_offset..end, found.header.partition_leader_epoch, Some(found.header))
+                    // No checksum covers the epoch.
+                    let epoch = found.header.partition_leader_epoch.min(file.leader_epoch);
+                    (found.header.base_offset..end, epoch, Some(found.header))
                 }
                 Ok(Some(_)) => continue,
                 Ok(None) => return Ok(lost),
@@ -153,10 +155,11 @@ impl HeaderCursor<'_> {
             return Ok(Some(Absence::Unknown));
         }
         let is_same = |own: BatchHeader| match header {
-            // Compaction keeps a batch's last offset.
+            // No checksum covers the epoch. Compaction keeps it, and the last offset.
             Some(batch) => {
-                (own.partition_leader_epoch, own.last_offset()) == (epoch, batch.last_offset())
-                    && (is_compacted || (own.base_offset, own.crc) == (batch.base_offset, batch.crc))
+                (own.base_offset, own.crc) == (batch.base_offset, batch.crc)
+                    || is_compacted
+                        && (own.partition_leader_epoch, own.last_offset()) == (epoch, batch.last_offset())
             }
             None => own.base_offset <= offset && own.partition_leader_epoch <= epoch,
         };
