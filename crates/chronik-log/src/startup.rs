@@ -151,7 +151,7 @@ impl FailedLog {
 
     /// Recovers the log from its prior state, with the topic's configuration as of startup.
     pub(crate) fn recover(self, partition: &TopicPartition) -> Result<Log, LogError> {
-        recover(&self.dir, partition, self.prior, self.config, self.now)
+        recover(&self.dir, partition, &self.prior, &self.config, self.now)
     }
 }
 
@@ -208,8 +208,7 @@ impl StartingLogManager {
         }
         let config = (self.config_for)(&partition.topic);
         let had_space = has_space(&dir);
-        let kept = prior.clone();
-        match recover(&dir, &partition, prior, Arc::clone(&config), now) {
+        match recover(&dir, &partition, &prior, &config, now) {
             Ok(log) => {
                 self.recovered.lock().logs.insert(partition, Arc::new(log));
             }
@@ -225,7 +224,7 @@ impl StartingLogManager {
                 }
                 // If there seemed to be enough space, back off as after any other failed attempt.
                 let attempt = if is_waiting { Attempt::WhenSpaceIsFree } else { Attempt::AfterBackoff };
-                let failed = FailedLog { error, dir, prior: kept, is_waiting, config, now, attempt };
+                let failed = FailedLog { error, dir, prior, is_waiting, config, now, attempt };
                 self.recovered.lock().failed.insert(partition, failed);
             }
         }

@@ -80,6 +80,25 @@ impl Recovery<'_> {
         checkpoint.holes.iter().copied().filter(is_open).collect()
     }
 
+    /// Discards the checkpoint if a new segment has its offsets. The journal has then lost the entry of a truncation.
+    pub(super) fn discard_outdated_checkpoint(&mut self) {
+        let Some(checkpoint) = &self.prior.checkpoint else { return };
+        let start = checkpoint.holes.iter().copied().fold(checkpoint.log_start_offset, i64::min);
+        let is_new = |((base_offset, extension), len): (&(i64, String), &u64)| {
+            extension == names::LOG
+                && 0 < *len
+                && (start..checkpoint.log_end_offset).contains(base_offset)
+                && self.known_segment(*base_offset).is_none()
+        };
+        let is_explained =
+            self.prior.rebooted || self.was_truncated() || self.has_journal_entry(JournalEntryKind::Clean);
+        if !is_explained && self.files.iter().any(is_new) {
+            self.warn(start, names::LOG, "the journal lacks a truncation; ignoring the checkpoint");
+            self.prior.discard_checkpoint();
+            self.dir.shared.report_data_loss();
+        }
+    }
+
     pub(super) fn read_hole_file(&mut self, entries: &[DirEntry]) -> Result<(), LogError> {
         if entries.iter().any(|entry| entry.name == names::HOLE) {
             let path = self.path.join(names::HOLE);

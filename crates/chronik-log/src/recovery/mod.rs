@@ -120,6 +120,8 @@ struct Recovery<'a> {
     found_corruption: bool,
     /// The base offsets of segments whose `.deleted` file is the only evidence of their deletion.
     deleted: BTreeSet<i64>,
+    /// The base offsets of the segments in which an earlier attempt has found a corrupt batch.
+    distrusted: &'a BTreeSet<i64>,
     /// The holes that this recovery has found.
     lost_from: BTreeSet<i64>,
     /// The contents of the `hole` file, if it exists.
@@ -148,13 +150,32 @@ impl PriorState {
     }
 }
 
-/// Recovers the log in a partition's directory.
+/// Recovers the log in a partition's directory. If a trusted segment turns out to be corrupt, begins again and scans it.
 pub(crate) fn recover(
+    dir: &Arc<LogDir>,
+    partition: &TopicPartition,
+    prior: &PriorState,
+    config: &Arc<LogConfig>,
+    now: Now,
+) -> Result<Log, LogError> {
+    let mut distrusted = BTreeSet::new();
+    loop {
+        let recovered = attempt(dir, partition, prior.clone(), Arc::clone(config), now, &distrusted);
+        let Err(LogError::Corrupt { path, .. }) = &recovered else { return recovered };
+        let file = path.file_name().and_then(|name| names::parse_file(name.to_str()?));
+        if !file.is_some_and(|(base_offset, _)| distrusted.insert(base_offset)) {
+            return recovered;
+        }
+    }
+}
+
+fn attempt(
     dir: &Arc<LogDir>,
     partition: &TopicPartition,
     mut prior: PriorState,
     config: Arc<LogConfig>,
     now: Now,
+    distrusted: &BTreeSet<i64>,
 ) -> Result<Log, LogError> {
     prior.discard_before_deletion();
     let path = dir.partition_path(partition);
@@ -180,6 +201,7 @@ pub(crate) fn recover(
         written_indexes: BTreeSet::new(),
         swapped_in: BTreeSet::new(),
         found_corruption: false,
+        distrusted,
         lost_from: BTreeSet::new(),
         hole_file: None,
         deleted: BTreeSet::new(),
@@ -193,6 +215,7 @@ pub(crate) fn recover(
     recovery.discard_foreign_entries();
     let entries = recovery.finish_interrupted(entries)?;
     recovery.record_files(&entries);
+    recovery.discard_outdated_checkpoint();
     recovery.run(&entries)
 }
 
@@ -651,6 +674,8 @@ impl Recovery<'_> {
             self.remove_segments(&beyond)?;
             offsets.log_end = offsets.log_start;
         }
+        // Only committed and synced records are cleaned.
+        offsets.high_watermark = offsets.high_watermark.max(self.cleaned_end());
         offsets.recovery_point = offsets.recovery_point.max(self.cleaned_end());
         offsets.recovery_point = offsets.recovery_point.clamp(offsets.log_start, offsets.log_end);
         Ok(offsets)

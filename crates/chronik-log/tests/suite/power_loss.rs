@@ -62,6 +62,25 @@ fn a_log_that_lost_its_first_segment_reports_its_former_start() {
 }
 
 #[test]
+fn records_that_were_fetched_again_outlast_the_deletion_of_the_journal() {
+    let node = Node::new(LogConfig::default());
+    append_values(&node.log(), 3);
+    node.manager.shutdown(now_at(0)).unwrap();
+    node.disk.remove_file(&segment(0, "log")).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    node.manager.use_guarantee_format();
+    node.manager.shutdown(now_at(0)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    node.log().truncate_to(now_at(0), Offset(0)).unwrap();
+    append_values(&node.log(), 3);
+    for entry in node.disk.read_dir(&dir()).unwrap().iter().filter(|it| it.name.contains("journal")) {
+        node.disk.remove_file(&dir().join(&entry.name)).unwrap();
+    }
+    let log = node.restart(Crash::Process, "boot-1").log();
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(3)));
+}
+
+#[test]
 fn hole_outlasts_the_deletion_of_its_file() {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);
@@ -73,6 +92,30 @@ fn hole_outlasts_the_deletion_of_its_file() {
     node.manager.shutdown(now_at(0)).unwrap();
     node.disk.remove_file(&partition_dir().join("hole")).unwrap();
     assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset(hole)));
+}
+
+#[test]
+fn a_flipped_base_offset_does_not_lengthen_a_log() {
+    for count in [1, 2] {
+        let node = Node::new(LogConfig::default());
+        append_values(&node.log(), count);
+        node.disk.corrupt(&segment(0, "log"), 4, 0x40).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        assert_eq!((node.log().log_end_offset(), node.manager.has_lost_records()), (Offset(0), true));
+    }
+}
+
+#[test]
+fn a_corrupt_segment_whose_index_must_be_rebuilt_is_scanned() {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 40);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let base_offset = bases(&node.disk)[1];
+    node.disk.corrupt(&segment(base_offset, "log"), 9, 0x40).unwrap();
+    node.disk.remove_file(&segment(base_offset, "timeindex")).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    assert!(node.manager.failed().is_empty() && node.manager.has_lost_records());
+    assert_eq!(node.log().hole(), Some(Offset(base_offset)));
 }
 
 #[test]
