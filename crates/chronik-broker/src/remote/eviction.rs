@@ -81,8 +81,11 @@ impl Remote {
         let (head, store) = (self.head(check.key), &self.access()?.store);
         let offsets = check.offsets.start.max(head.start_offset)..check.offsets.end;
         let lost = first_lost_offset(store, check.key, &head, offsets).await?;
+        // A new head may have replaced the missing object, also one that this node has not seen.
+        if lost.is_some() && self.cluster.current_image().await.is_err() {
+            return Ok(());
+        }
         let current = self.head(check.key);
-        // A new head may have replaced the missing object.
         let is_current =
             if lost.is_some() { current == head } else { current.cleared_version == head.cleared_version };
         if is_current && self.proof.hold().is_none() {
