@@ -26,7 +26,7 @@ use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 
 use super::routing::Routing;
 use super::{Context, group_offset};
-use crate::cluster::checkers::{Rule, Value};
+use crate::cluster::checkers::{PartitionKey, Rule, Value};
 use crate::cluster::network::Response;
 use crate::cluster::node::START_MS;
 use crate::cluster::plan::Plan;
@@ -526,6 +526,13 @@ impl Transactor {
         })
     }
 
+    fn may_have_lost(&self, context: &Context<'_>, step: Step) -> bool {
+        let (Step::Write(partition), Some(topic)) = (step, self.routing.topics.get(OUTPUT_TOPIC)) else {
+            return false;
+        };
+        !context.checkers.is_guaranteed(PartitionKey { topic: topic.id, partition })
+    }
+
     fn on_error(&mut self, context: &mut Context<'_>, step: Step, error: ErrorCode) {
         self.retry_at_ms = context.now_ms + 10 + context.rng.below(60);
         self.failures += 1;
@@ -568,6 +575,8 @@ impl Transactor {
                 self.retry_at_ms = context.now_ms + context.rng.below(pause_ms);
                 self.reinitialize();
             }
+            // Beyond the budget, a partition may have lost the earlier batches. The application aborts.
+            ErrorCode::OutOfOrderSequenceNumber if self.may_have_lost(context, step) => self.reinitialize(),
             // A real client would report any other error to the application.
             _ => {
                 let text = format!("{} received {error} at {step:?}", self.name());

@@ -23,6 +23,16 @@ impl Checkers {
         self.remote.checkpoints.values().next_back().cloned()
     }
 
+    /// The original may adopt the uploads in a clone's checkpoint.
+    pub(in crate::cluster) fn clone_wrote(&mut self, store: &MemoryBucket, key: &str) {
+        let bytes = store.objects().get(key).filter(|_| CheckpointId::parse(key).is_some()).cloned();
+        let Some(Ok(checkpoint)) = bytes.map(|bytes| Checkpoint::decode(key, &bytes)) else { return };
+        for (key, head) in checkpoint.image.remote_heads() {
+            let uploads = self.remote.uploads.entry(key.into()).or_default();
+            uploads.cloned_end = uploads.cloned_end.max(head.end_offset());
+        }
+    }
+
     /// Checks that a new checkpoint is readable.
     pub(in crate::cluster) fn object_written(&mut self, store: &MemoryBucket, key: &str) {
         self.remote.catalog.lost.remove(key);
@@ -100,7 +110,10 @@ impl Checkers {
                 let local_start = log.log_start_offset().get().min(log.hole().map_or(i64::MAX, Offset::get));
                 let head = checkpoint.as_ref().and_then(|checkpoint| checkpoint.remote_head(key));
                 // An undeleted topic begins with the objects of the deleted one.
-                let end = head.map_or(0, |head| head.end_offset()).max(uploads.inherited_end);
+                let end = head
+                    .map_or(0, |head| head.end_offset())
+                    .max(uploads.inherited_end)
+                    .max(uploads.cloned_end);
                 if log.config().is_tiered
                     && end.max(uploads.lost_before) < local_start
                     && image.topic_by_id(key.topic_id).is_some()

@@ -55,6 +55,8 @@ struct Uploads {
     log_end_offset: i64,
     /// The end offset with which the partition was undeleted.
     inherited_end: i64,
+    /// The end offset in a clone's checkpoint.
+    cloned_end: i64,
     /// The highest offset before which a power loss has destroyed a replica's records, if committed ones may be lost.
     lost_before: i64,
     /// The number of schemas that were committed before an offset was written.

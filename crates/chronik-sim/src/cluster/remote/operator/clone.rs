@@ -110,6 +110,7 @@ impl World {
                 }
                 Operation::Put { key, .. } => {
                     has_checkpoint |= is_checkpoint(&key);
+                    self.checkers.clone_wrote(&self.bucket.store, &key);
                 }
                 _ => {}
             }
