@@ -80,6 +80,8 @@ pub struct Log {
     unclaimed: AtomicBool,
     /// The offset up to which the log was cleaned, or [`NEVER_CLEANED`].
     cleaned_up_to: AtomicI64,
+    /// The journal's record of cleanings and moves before the restart, which a power loss keeps.
+    rewritten_below: i64,
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// Whether the directory exists. Held while it is created, and taken after `writer`.
     pub(crate) is_created: IoMutex<bool>,
@@ -193,6 +195,7 @@ pub(crate) struct LogParts {
     pub(crate) recovery_point: i64,
     /// `None` if the log was never cleaned.
     pub(crate) cleaned_up_to: Option<i64>,
+    pub(crate) rewritten_below: i64,
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// See [`Writer::epochs_unwritten`].
     pub(crate) epochs_unwritten: bool,
@@ -239,6 +242,7 @@ impl Log {
             interrupted_ms: AtomicU64::new(0),
             change_flags: AtomicU8::new(0),
             unclaimed: AtomicBool::new(false),
+            rewritten_below: parts.rewritten_below,
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
             pending_topic_id_sync: parts.pending_topic_id_sync,
             is_created: IoMutex::new(parts.is_created),
@@ -450,6 +454,11 @@ impl Log {
     pub fn cleaned_up_to(&self) -> Option<Offset> {
         let offset = self.cleaned_up_to.load(Ordering::Acquire);
         (offset != NEVER_CLEANED).then_some(Offset(offset))
+    }
+
+    /// Whether compaction may have passed `offset` before the restart. The recovered high watermark can be lower.
+    pub fn may_have_cleaned(&self, offset: Offset) -> bool {
+        offset.get() < self.rewritten_below
     }
 
     pub(crate) fn set_cleaned_up_to(&self, offset: Option<i64>) {

@@ -99,7 +99,9 @@ impl Partition {
         replacement: Replacement,
     ) -> Result<(), LogError> {
         let is_compacted = self.log.config().cleanup_policy.compact;
-        let restarts = is_compacted && offset < self.high_watermark() && !replacement.has_gaps;
+        let restarts = is_compacted
+            && (offset < self.high_watermark() || self.log.may_have_cleaned(offset))
+            && !replacement.has_gaps;
         if restarts {
             tracing::info!(
                 "Replicating {}-{} again from the start, because its log is compacted",

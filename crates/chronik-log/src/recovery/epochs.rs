@@ -55,7 +55,7 @@ impl Recovery<'_> {
     }
 
     /// Reads the leader epoch file. Returns `None` if it is missing or corrupt.
-    fn read_epochs(&self) -> Option<EpochCache> {
+    pub(super) fn read_epochs(&self) -> Option<EpochCache> {
         let contents = self.dir.disk.read_file(&self.path.join(names::LEADER_EPOCH_CHECKPOINT)).ok()?;
         EpochCache::from_file(std::str::from_utf8(&contents).ok()?)
     }

@@ -20,6 +20,7 @@
 
 mod epochs;
 mod files;
+mod headers;
 mod hole;
 mod indexes;
 mod old_format;
@@ -326,6 +327,7 @@ impl Recovery<'_> {
             .is_some_and(|checkpoint| checkpoint.topic_id == topic_id && !checkpoint.is_id_unsynced);
         let parts = LogParts {
             is_created: true,
+            rewritten_below: self.cleaned_end(),
             segments,
             epochs: self.epochs,
             producers,
@@ -674,8 +676,6 @@ impl Recovery<'_> {
             self.remove_segments(&beyond)?;
             offsets.log_end = offsets.log_start;
         }
-        // Only committed and synced records are cleaned.
-        offsets.high_watermark = offsets.high_watermark.max(self.cleaned_end());
         offsets.recovery_point = offsets.recovery_point.max(self.cleaned_end());
         offsets.recovery_point = offsets.recovery_point.clamp(offsets.log_start, offsets.log_end);
         Ok(offsets)

@@ -274,7 +274,7 @@ impl Recovery<'_> {
                 break;
             }
             let marker = read_marker(file, &mut found)?;
-            self.confirm_gap(file, len, segment, &found, next_base)?;
+            self.confirm_header(file, len, segment, &found, next_base)?;
             self.apply_batch(segment, &found, marker, next_base)?;
             next_unchecked = found.end_position();
         }
@@ -283,7 +283,7 @@ impl Recovery<'_> {
             batches.expect(segment.next_offset, self.epoch_at(segment.next_offset));
             let Some((found, bytes)) = batches.next_batch()? else { return Ok(()) };
             let marker = marker_of(&found.header, bytes);
-            self.confirm_gap(file, len, segment, &found, next_base)?;
+            self.confirm_header(file, len, segment, &found, next_base)?;
             self.apply_batch(segment, &found, marker, next_base)?;
             if self.prior.has_failed_sync {
                 file.write_all_at(bytes, found.position).map_err(|source| {
@@ -295,37 +295,11 @@ impl Recovery<'_> {
     }
 
     /// Whether compaction may have left a gap before this offset.
-    fn may_have_cleaned(&self, offset: i64) -> bool {
+    pub(super) fn may_have_cleaned(&self, offset: i64) -> bool {
         self.may_be_compacted()
             || self.cleaned_up_to().is_some()
             || offset < self.cleaned_end()
             || self.prior.last_writer != LastWriter::Chronik
-    }
-
-    /// Rejects a batch after a gap unless the next batch, the next segment or the checkpoint agrees. The CRC does not cover
-    /// its base offset, and a log that seems longer would win an election.
-    fn confirm_gap(
-        &self,
-        file: &dyn DiskFile,
-        len: u64,
-        segment: &Segment,
-        found: &FoundBatch,
-        next_base: Option<i64>,
-    ) -> Result<(), ScanError> {
-        let (base_offset, end) = (found.header.base_offset.get(), found.last_offset().saturating_add(1));
-        if base_offset <= segment.next_offset || self.may_have_cleaned(base_offset) {
-            return Ok(());
-        }
-        let is_confirmed = match BatchWalker::headers(file, found.end_position(), len).next_header() {
-            Err(ScanError::Io(source)) => return Err(ScanError::Io(source)),
-            Ok(Some(next)) => end <= next.header.base_offset.get(),
-            Ok(None) | Err(ScanError::Batch { .. }) => {
-                next_base.is_some()
-                    || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
-            }
-        };
-        let error = BatchError::Inconsistent("nothing confirms the gap before the base offset");
-        if is_confirmed { Ok(()) } else { Err(ScanError::Batch { position: found.position, error }) }
     }
 
     fn epoch_at(&self, offset: i64) -> i32 {

@@ -95,11 +95,13 @@ fn hole_outlasts_the_deletion_of_its_file() {
 }
 
 #[test]
-fn a_flipped_base_offset_does_not_lengthen_a_log() {
-    for count in [1, 2] {
+fn a_flipped_base_offset_or_epoch_does_not_make_a_log_newer() {
+    for (count, position) in [(1, 4), (2, 4), (1, 14), (2, 14)] {
         let node = Node::new(LogConfig::default());
+        node.manager.shutdown(now_at(0)).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
         append_values(&node.log(), count);
-        node.disk.corrupt(&segment(0, "log"), 4, 0x40).unwrap();
+        node.disk.corrupt(&segment(0, "log"), position, 0x40).unwrap();
         let node = node.restart(Crash::Process, "boot-1");
         assert_eq!((node.log().log_end_offset(), node.manager.has_lost_records()), (Offset(0), true));
     }

@@ -1,0 +1,61 @@
+//! Confirms the header fields that no checksum covers. A flipped base offset or leader epoch would make a log seem newer,
+//! and so win an election against replicas that have more records.
+
+use chronik_disk::DiskFile;
+use chronik_protocol::records::{BatchError, BatchHeader};
+
+use super::{LastWriter, Recovery};
+use crate::scan::{BatchWalker, FoundBatch, ScanError};
+use crate::segment::Segment;
+
+impl Recovery<'_> {
+    /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees.
+    pub(super) fn confirm_header(
+        &self,
+        file: &dyn DiskFile,
+        len: u64,
+        segment: &Segment,
+        found: &FoundBatch,
+        next_base: Option<i64>,
+    ) -> Result<(), ScanError> {
+        let (base_offset, epoch) =
+            (found.header.base_offset.get(), found.header.partition_leader_epoch.get());
+        let follows_gap = segment.next_offset < base_offset && !self.may_have_cleaned(base_offset);
+        let begins_epoch = self.epochs.latest().map_or(-1, |it| it.epoch) < epoch
+            && self.prior.last_writer == LastWriter::Chronik;
+        if !follows_gap && !begins_epoch {
+            return Ok(());
+        }
+        let next = match BatchWalker::headers(file, found.end_position(), len).next_header() {
+            Err(ScanError::Io(source)) => return Err(ScanError::Io(source)),
+            next => next.ok().flatten().map(|it| it.header),
+        };
+        let end = found.last_offset().saturating_add(1);
+        let is_end_known = || {
+            next_base.is_some()
+                || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
+        };
+        let reason = if follows_gap && !next.map_or_else(is_end_known, |it| end <= it.base_offset.get()) {
+            "nothing confirms the gap before the base offset"
+        } else if begins_epoch && !self.confirms_epoch(&found.header, next) {
+            "nothing confirms the new leader epoch"
+        } else {
+            return Ok(());
+        };
+        Err(ScanError::Batch { position: found.position, error: BatchError::Inconsistent(reason) })
+    }
+
+    /// The leader epoch file gets an epoch before its first batch does, but a power loss can undo that.
+    fn confirms_epoch(&self, header: &BatchHeader, next: Option<BatchHeader>) -> bool {
+        let epoch = header.partition_leader_epoch;
+        match next {
+            Some(next) => {
+                epoch <= next.partition_leader_epoch
+                    || self.read_epochs().and_then(|it| it.epoch_for_offset(header.base_offset.get()))
+                        == Some(epoch.get())
+            }
+            None if self.prior.rebooted || self.prior.has_failed_sync => true,
+            None => self.read_epochs().and_then(|it| it.latest()).is_none_or(|it| epoch.get() <= it.epoch),
+        }
+    }
+}
