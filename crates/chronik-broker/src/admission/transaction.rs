@@ -122,7 +122,14 @@ impl Admissions {
     pub(crate) fn verify(self: &Arc<Self>, now: Now, heads: Unverified) {
         if !heads.0.is_empty() {
             let retried_until = now.monotonic.plus_ms(RETRIES_MS_MAX);
-            Verification { admissions: Arc::clone(self), heads, retried_until, is_last: false }.send(now);
+            Verification {
+                admissions: Arc::clone(self),
+                heads,
+                retried_until,
+                is_last: false,
+                is_current: false,
+            }
+            .send(now);
         }
     }
 }
@@ -135,6 +142,8 @@ struct Verification {
     retried_until: MonotonicMs,
     /// Whether to accept the response even if markers were written since the request.
     is_last: bool,
+    /// Whether this node has updated its metadata since a rejection.
+    is_current: bool,
 }
 
 impl Verification {
@@ -173,14 +182,25 @@ impl Verification {
             let retry = move |now| logs.offload(move || self.send(now));
             return cluster.timers.run_at(now.monotonic.plus_ms(RETRY_MS), retry);
         }
-        let codes = codes.iter().copied().chain(std::iter::repeat(ErrorCode::NetworkException));
-        // A node that cannot write its metadata log does not learn that it was deposed, and may have queried its own
-        // stale shard.
-        let may_be_outdated = cluster.disk_state() != DiskState::Healthy;
-        let codes = codes.map(|code| {
-            let is_about_state = matches!(code, ErrorCode::TransactionAbortable | ErrorCode::InvalidTxnState);
-            if may_be_outdated && is_about_state { ErrorCode::CoordinatorNotAvailable } else { code }
+        // A node that has not learned that it was deposed may have queried its own stale shard. If it cannot write its
+        // metadata log, it will not learn that.
+        let is_about_state =
+            |code: &ErrorCode| matches!(code, ErrorCode::TransactionAbortable | ErrorCode::InvalidTxnState);
+        if !self.is_current && codes.iter().any(is_about_state) && cluster.disk_state() == DiskState::Healthy
+        {
+            let (logs, clock) = (Arc::clone(&self.admissions.partitions.logs), Arc::clone(&cluster.clock));
+            return cluster.with_fresh_image(move |image| {
+                logs.offload(move || match image {
+                    Ok(_) => Self { is_current: true, ..self }.send(clock.now()),
+                    Err(_) => self.on_response(clock.now(), epoch, adds, &[]),
+                });
+            });
+        }
+        let is_current = self.is_current;
+        let codes = codes.iter().map(|code| {
+            if !is_current && is_about_state(code) { ErrorCode::CoordinatorNotAvailable } else { *code }
         });
+        let codes = codes.chain(std::iter::repeat(ErrorCode::NetworkException));
         for ((mut head, guard), code) in std::mem::take(&mut self.heads.0).into_iter().zip(codes) {
             // A busy coordinator agrees only after the previous transaction's marker. Unless that marker has raised the
             // log's epoch, it has invalidated the guard: it may be this transaction's own. So verify again.

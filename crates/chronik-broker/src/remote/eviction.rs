@@ -82,8 +82,8 @@ impl Remote {
         let offsets = check.offsets.start.max(head.start_offset)..check.offsets.end;
         let lost = first_lost_offset(store, check.key, &head, offsets).await?;
         // A new head may have replaced the missing object, also one that this node has not seen.
-        if lost.is_some() && self.cluster.current_image().await.is_err() {
-            return Ok(());
+        if lost.is_some() {
+            self.cluster.current_image().await?;
         }
         let current = self.head(check.key);
         let is_current =

@@ -133,6 +133,8 @@ impl Remote {
         let mut damage = self.audits.lock().known_damage(key, remedies, audit.salvage_digest());
         if damage.is_none() && !audit.lost.is_empty() {
             let _permit = repair_permits.acquire(1).await;
+            // A node that is cut off does not see that its head is replaced.
+            self.cluster.current_image().await?;
             let current = self.head(key);
             if current.version != head.version || current.start_offset != head.start_offset {
                 // The cleanup may have deleted these objects.
