@@ -55,7 +55,9 @@ impl Checkers {
                     self.check_new_replicas(nodes, (topic, index), state, high_watermark);
                     // A new leader adopts the uploaded records that it lacks (TIER-2).
                     let head = image.remote_head(key);
-                    if head.is_some_and(|head| high_watermark <= head.end_offset()) {
+                    if head.is_some_and(|head| high_watermark <= head.end_offset())
+                        || high_watermark <= log.log_start_offset().get()
+                    {
                         continue;
                     }
                     let missing = state.isr.iter().find_map(|member| {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use chronik_history::{Call, Delivery, Operation, Outcome, Produce, Read};
-use chronik_log::{LogManager, read_set_aside_batches};
+use chronik_log::{LogManager, SetAsideFile, read_set_aside_batches};
 use chronik_protocol::records::BatchIter;
 use chronik_types::PartitionIndex;
 
@@ -129,7 +129,7 @@ impl Checkers {
         if let Some((offset, value)) = set_aside.iter().find(is_needless).filter(|_| is_bucket_intact) {
             return Some(format!("{value} is set aside, although it is served at offset {offset}"));
         }
-        let is_reported = !set_aside.is_empty() || self.survivors.reported.contains(&key);
+        let is_reported = listed_files(nodes, key).next().is_some() || self.survivors.reported.contains(&key);
         let mut kept = Items(set_aside.iter().map(|(_, value)| (key, Item::Record(*value))).collect());
         // A node that has left the cluster has taken its records along.
         for node in nodes.iter().filter(|node| node.membership.is_gone()) {
@@ -206,19 +206,24 @@ impl Checkers {
     }
 }
 
-/// The records that `status` lists as set aside, with their offsets.
+/// The set-aside files that `status` lists.
+fn listed_files(nodes: &[Node], key: PartitionKey) -> impl Iterator<Item = (&LogManager, SetAsideFile)> {
+    let managers = nodes.iter().flat_map(|node| &node.process).map(|process| &*process.logs);
+    let files = managers.flat_map(|logs| logs.set_aside_files().into_iter().map(move |file| (logs, file)));
+    files.filter(move |(_, it)| {
+        (it.topic_id, it.partition.get()) == (key.topic, key.partition) && !it.is_pending
+    })
+}
+
+/// The records in those files, with their offsets.
 fn set_aside_records(nodes: &[Node], key: PartitionKey) -> Vec<(i64, Value)> {
     let mut records = Vec::new();
-    for logs in nodes.iter().flat_map(|node| &node.process).map(|process| &process.logs) {
-        for file in logs.set_aside_files() {
-            let is_listed =
-                (file.topic_id, file.partition.get()) == (key.topic, key.partition) && !file.is_pending;
-            let mut position = is_listed.then_some(0);
-            while let Some(chunk) = position.and_then(|position| logs.read_set_aside(&file, position).ok()) {
-                let batches = BatchIter::new(&chunk.batches).map_while(Result::ok);
-                records.extend(batches.flat_map(|it| values_in(it.bytes)).map(|(at, it)| (at, it.into())));
-                position = chunk.next_position;
-            }
+    for (logs, file) in listed_files(nodes, key) {
+        let mut position = Some(0);
+        while let Some(chunk) = position.and_then(|position| logs.read_set_aside(&file, position).ok()) {
+            let batches = BatchIter::new(&chunk.batches).map_while(Result::ok);
+            records.extend(batches.flat_map(|it| values_in(it.bytes)).map(|(at, it)| (at, it.into())));
+            position = chunk.next_position;
         }
     }
     records

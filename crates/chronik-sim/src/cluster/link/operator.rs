@@ -200,6 +200,7 @@ impl World {
         if self.plan.is_lossy() {
             self.destination()?.heal();
             self.retry(|source| source.destination()?.not_started().map_or(Ok(()), Err))?;
+            self.destination()?.elect_if_offline();
         }
         let heal_at_ms = self.now_ms + FAULTS_MS;
         self.retry(|source| {
