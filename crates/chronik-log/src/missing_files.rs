@@ -363,10 +363,14 @@ impl Log {
     fn restore_small_files(&self, writer: &mut Writer, listing: &Listing) -> Result<(), LogError> {
         let (disk, path) = (&self.dir.disk, self.path());
         tracing::warn!(path = %path.display(), "files of the log are missing, truncated or corrupt; restoring them");
-        if !listing.0.contains_key(names::PARTITION_METADATA) && self.topic_id() != TopicId::ZERO {
-            let contents = partition_metadata::format(self.topic_id());
+        if !listing.0.contains_key(names::PARTITION_METADATA) {
+            let contents =
+                Some(self.topic_id()).filter(|id| *id != TopicId::ZERO).map(partition_metadata::format);
+            let write = |contents: String| {
+                disk.replace_file(&path.join(names::PARTITION_METADATA), contents.as_bytes())
+            };
             disk.create_dir_all(&path)
-                .and_then(|()| disk.replace_file(&path.join(names::PARTITION_METADATA), contents.as_bytes()))
+                .and_then(|()| contents.map_or(Ok(()), write))
                 .and_then(|()| disk.sync_dir(&self.dir.path))
                 .map_err(|source| self.dir.write_failed("restore", &path, source))?;
         }

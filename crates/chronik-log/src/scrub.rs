@@ -481,7 +481,7 @@ impl SegmentSnapshot {
             return Some(format!("the batch has unexpected offsets {base_offset} to {last_offset}"));
         }
         let epoch = header.partition_leader_epoch.get();
-        let known = self.epochs.epoch_for_offset(base_offset).filter(|known| *known != epoch);
+        let known = self.epochs.epoch_for_offset(last_offset).filter(|known| *known != epoch);
         known.map(|known| format!("the batch has leader epoch {epoch}, expected {known}"))
     }
 }

@@ -167,6 +167,9 @@ impl HeaderCursor<'_> {
         if own.is_some_and(is_same) {
             return Ok(None);
         }
+        if own.is_some_and(|own| own.base_offset <= offset) {
+            self.verify_current()?;
+        }
         // The epoch cache is no proof: it does not know where an epoch began among offsets that the log never had.
         let continues = own.is_none_or(|own| offset < own.base_offset || own.partition_leader_epoch == epoch);
         let end = log.log_end_offset();
@@ -175,6 +178,19 @@ impl HeaderCursor<'_> {
         } else {
             Absence::DivergedAt(log.end_offset_for_epoch(epoch).map_or(end, |it| it.end_offset).min(offset))
         }))
+    }
+
+    /// Fails if the last batch is corrupt. It then proves nothing until it is repaired.
+    fn verify_current(&self) -> Result<(), LogError> {
+        let Some(((generation, base_offset), found)) = self.current else { return Ok(()) };
+        let verify = || -> Result<(), ScanError> {
+            let file = self.log.open_file(generation, base_offset, FileKind::Log)?;
+            BatchWalker::batches(&*file, found.position, found.end_position()).next_batch().map(drop)
+        };
+        verify().map_err(|error| {
+            self.log.report_suspected_corruption(found.header.base_offset);
+            self.log.read_failed(base_offset, error)
+        })
     }
 
     /// The first batch that ends at or after `offset`.
