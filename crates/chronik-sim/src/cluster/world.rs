@@ -407,9 +407,12 @@ impl World {
             }
             Effect::Failed { incarnation } => {
                 let is_current = |process: &node::Process| process.incarnation == incarnation;
-                if self.nodes[incarnation.node].process.as_ref().is_some_and(is_current) {
+                let node = &self.nodes[incarnation.node];
+                if let Some(process) = node.process.as_ref().filter(|it| is_current(it)) {
+                    let causes: Vec<_> =
+                        process.logs.dirs().offline().iter().map(|(_, cause)| cause.to_string()).collect();
                     let text =
-                        format!("node {}: its log directory is offline", self.nodes[incarnation.node].id);
+                        format!("node {}: its log directory is offline: {}", node.id, causes.join("; "));
                     self.process_failed(incarnation.node, &text);
                 }
             }
