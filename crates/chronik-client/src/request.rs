@@ -16,8 +16,9 @@ use chronik_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, Message, MetadataRequest, MetadataResponse, OffsetCommitRequest,
     OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
-    ProduceRequest, ProduceResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse, SyncGroupRequest, SyncGroupResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    SyncGroupRequest, SyncGroupResponse,
 };
 
 /// A request that this client can send.
@@ -84,6 +85,7 @@ requests! {
     ListConfigResourcesRequest => ListConfigResourcesResponse;
     ListGroupsRequest => ListGroupsResponse;
     ListOffsetsRequest => ListOffsetsResponse;
+    OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
     ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse;
     MetadataRequest => MetadataResponse, at most 12;
     OffsetCommitRequest => OffsetCommitResponse, at most 9, change = true;
