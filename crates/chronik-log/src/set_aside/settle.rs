@@ -112,6 +112,14 @@ impl LogManager {
                     (next..end, found.map_or(file.leader_epoch, |it| it.header.partition_leader_epoch), None)
                 }
             };
+            // No checksum covers the base offset either.
+            if let (Some(cursor), Some(header)) = (&mut cursor, header.filter(|it| it.base_offset != next))
+                && let Some(own) =
+                    cursor.seek(next.get())?.filter(|own| (own.base_offset, own.crc) == (next, header.crc))
+            {
+                next = Offset(own.last_offset().map_or(i64::MAX, Offset::get).saturating_add(1));
+                continue;
+            }
             let offsets = offsets.start.max(file.offsets.start)..offsets.end.min(file.offsets.end);
             if offsets.is_empty() {
                 continue;
