@@ -136,6 +136,8 @@ fn a_transactions_first_batch_is_appended_after_verification() {
     let next = produce(&fixture, 11, &[(0, batch(7, 0, 3))]);
     assert_eq!(coordinators.count(), 1, "the next transaction is verified again");
     coordinators.respond(&fixture, ErrorCode::TransactionAbortable);
+    assert!(next.lock().is_none(), "a deposed coordinator may have rejected it");
+    coordinators.respond(&fixture, ErrorCode::TransactionAbortable);
     assert_eq!(outcomes(&next, 11), [(ErrorCode::TransactionAbortable, -1)]);
     // A duplicate gets its cached result, regardless of its transaction's outcome.
     assert_eq!(outcomes(&produce(&fixture, 11, &[(0, batch(7, 0, 2))]), 11), [(NONE, 2)]);
@@ -166,10 +168,24 @@ fn verification_errors_are_mapped_for_each_produce_version() {
             let sequence = i32::from(version) - 10;
             (produce(&fixture, version, &[(0, batch(7, 0, sequence))]), version)
         });
-        coordinators.respond(&fixture, outcome);
+        while 0 < coordinators.count() {
+            coordinators.respond(&fixture, outcome);
+        }
         let errors = waiting.map(|(pending, version)| outcomes(&pending, version)[0].0);
         assert_eq!(errors, expected, "{outcome}");
     }
+}
+
+/// A node may be the coordinator only in its own, outdated metadata.
+#[test]
+fn a_rejected_transaction_is_verified_again_after_a_metadata_update() {
+    let (fixture, coordinators) = fixture();
+    let pending = produce(&fixture, 11, &[(0, batch(7, 0, 0))]);
+    fixture.metadata.hold_barriers();
+    coordinators.respond(&fixture, ErrorCode::TransactionAbortable);
+    assert_eq!((coordinators.count(), fixture.metadata.release_barriers()), (0, 1));
+    coordinators.respond(&fixture, NONE);
+    assert_eq!(outcomes(&pending, 11), [(NONE, 0)]);
 }
 
 #[test]
