@@ -206,7 +206,10 @@ impl World {
     /// records were uncommitted, so their loss is reported, and their offsets stay empty.
     pub(super) fn admits_only_copy(&self, node: usize, key: PartitionKey) -> bool {
         let is_other = |id: &NodeId| position(*id) != node;
-        self.nodes.iter().filter(|it| is_other(&it.id)).all(|it| it.damages.is_empty())
+        let is_trusted = |it: &Node| {
+            it.damages.is_empty() && it.process.as_ref().is_none_or(|it| !it.logs.has_lost_records())
+        };
+        self.nodes.iter().filter(|it| is_other(&it.id)).all(is_trusted)
             && self
                 .checkers
                 .partition_state(key)

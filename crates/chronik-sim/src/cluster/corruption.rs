@@ -57,9 +57,9 @@ impl Target {
         matches!(self, Self::NodeFile | Self::NodeFileBit | Self::Disk)
     }
 
-    /// Whether it leaves a log that lacks some of its batches.
-    pub(super) fn is_of_segment(self) -> bool {
-        !self.is_of_node() && !matches!(self, Self::Directory | Self::OtherFile | Self::OtherFileBit)
+    /// Whether it destroys batches of one replica.
+    pub(super) fn is_of_records(self) -> bool {
+        !self.is_of_node() && !matches!(self, Self::OtherFile | Self::OtherFileBit)
     }
 
     /// Chooses a file or directory. `segments` are those of one replica. Returns the target that it is.

@@ -168,7 +168,7 @@ impl World {
         {
             return false;
         }
-        let is_only_copy = target.is_of_segment() && self.may_have_only_copy(node, replica.key);
+        let is_only_copy = target.is_of_records() && self.may_have_only_copy(node, replica.key);
         if is_only_copy && !self.admits_only_copy(node, replica.key) {
             return false;
         }
