@@ -138,7 +138,8 @@ fn batches_after_lost_data_are_set_aside() {
         let batches = read_set_aside_batches(&node.disk, &dir(), TOPIC_ID, partition().partition).unwrap();
         let offsets: Vec<_> =
             BatchIter::new(&batches).map(|it| it.unwrap().header.base_offset.get()).collect();
-        assert_eq!(offsets, Vec::from_iter(if is_deleted { bases[2] } else { bases[1] + 1 }..40));
+        let first = if is_deleted { bases[2] } else { bases[1] + 1 };
+        assert_eq!(offsets, (first..40).collect::<Vec<_>>());
     }
 }
 
