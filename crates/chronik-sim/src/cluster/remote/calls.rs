@@ -50,7 +50,7 @@ pub(in crate::cluster) struct SharedBucket {
     pub(super) writes: Option<Vec<Operation>>,
     /// The end of each node's outage.
     down_until_ms: BTreeMap<usize, u64>,
-    /// How many downloads of each object in a row were chosen for corruption, by node.
+    /// How many downloads of each object were chosen for corruption, by node.
     corruption_counts: BTreeMap<(usize, String), u32>,
 }
 
@@ -79,13 +79,11 @@ impl SharedBucket {
         self.waiting.clear();
     }
 
-    /// Three corrupt downloads in a row count as a corrupt object. For a checkpoint or a manifest, that is a damaged bucket.
-    fn allows_corruption(&mut self, node: usize, key: &str, is_chosen: bool) -> bool {
+    /// Three corrupt downloads count as a corrupt object, which is a damaged bucket. Other readers may succeed between them.
+    fn allows_corruption(&mut self, node: usize, key: &str) -> bool {
         let count = self.corruption_counts.entry((node, key.to_owned())).or_default();
-        *count = if is_chosen { *count + 1 } else { 0 };
-        is_chosen
-            && (*count < 3
-                || !key.starts_with(chronik_remote::checkpoint::PREFIX) && !key.ends_with(".manifest"))
+        *count += 1;
+        *count < 3
     }
 
     /// The metadata files of tables have no checksums, so they are only truncated.
@@ -254,7 +252,7 @@ impl World {
                 self.checkers.object_read(&self.bucket.store, key);
                 counts.gets += 1;
                 let is_chosen = faults.is_some_and(|faults| self.bucket.rng.chance(faults.corrupt_percent));
-                if self.bucket.allows_corruption(incarnation.node, key, is_chosen) {
+                if is_chosen && self.bucket.allows_corruption(incarnation.node, key) {
                     self.trace.record(format_args!("{} its response is corrupt", self.now_ms));
                     output.bytes = self.bucket.corrupt(key, &output.bytes);
                     counts.corrupt_reads += 1;

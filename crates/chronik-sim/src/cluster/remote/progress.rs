@@ -42,7 +42,7 @@ impl World {
             self.checkers.report(Rule::Outage, text);
         }
         if !self.operator.mistake.is_made() {
-            self.checkers.check_no_alarm(&self.nodes, 0 < remote.bucket.corrupt_percent);
+            self.checkers.check_no_alarm(&self.nodes);
         }
         if remote.operator.mistake.is_some() {
             self.checkers.check_proofs(&self.bucket.store, &self.nodes);

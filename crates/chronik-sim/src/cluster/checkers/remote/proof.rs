@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use chronik_metadata::{MetadataImage, MetadataLog as _};
-use chronik_remote::evidence::Doubt;
 use chronik_remote::hold::Hold;
 use chronik_remote::keys::split_key;
 use chronik_remote::{MemoryBucket, owner};
@@ -134,19 +133,15 @@ impl Checkers {
     }
 
     /// Checks that no node calls for an operator who has made no mistake.
-    pub(in crate::cluster) fn check_no_alarm(&mut self, nodes: &[Node], has_corrupt_reads: bool) {
+    pub(in crate::cluster) fn check_no_alarm(&mut self, nodes: &[Node]) {
         for (node, process) in nodes.iter().filter_map(|node| Some((node, node.serving()?))) {
             let Some(stats) = process.broker.remote.stats() else { continue };
             let hold = stats.hold.filter(|hold| match hold {
                 // A new node has not reported its URL yet.
                 Hold::OtherUrl(id) => process.handle.image().remote_location_of(*id).is_some(),
-                // Three corrupt downloads in a row count as a corrupt object, until the next examination.
-                Hold::Doubt(Doubt::Unrecognized) | Hold::OtherBucket(_) => !has_corrupt_reads,
                 hold => hold.needs_operator(),
             });
-            if let Some(text) =
-                hold.map(|it| it.to_string()).or(stats.first_damage.filter(|_| !has_corrupt_reads))
-            {
+            if let Some(text) = hold.map(|it| it.to_string()).or(stats.first_damage) {
                 self.report(Rule::Proof, format!("without a mistake, node {} reports: {text}", node.id));
             }
         }
