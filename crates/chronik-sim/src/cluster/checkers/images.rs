@@ -62,6 +62,7 @@ impl Checkers {
             && is_new
         {
             self.elected_uncleanly(key);
+            self.survivors.unclean_epochs.entry(key).or_default().insert(state.leader_epoch);
         }
         if let Some(what) = what {
             self.report(Rule::Images, format!("{}-{index} on node {node}: {what}: {state:?}", name()));

@@ -9,7 +9,7 @@ use std::path::Path;
 use chronik_history::{Call, Delivery, Operation, Outcome, Produce, Read};
 use chronik_log::{LogManager, SetAsideFile, read_set_aside_batches};
 use chronik_protocol::records::BatchIter;
-use chronik_types::PartitionIndex;
+use chronik_types::{LeaderEpoch, PartitionIndex};
 
 use super::history::key_of;
 use super::replicas::values_in;
@@ -52,6 +52,8 @@ pub(super) struct Survivors {
     destroyed: Items,
     /// The partitions for which `status` has reported lost offsets.
     reported: BTreeSet<PartitionKey>,
+    /// The leader epochs that unclean elections have begun.
+    pub(super) unclean_epochs: BTreeMap<PartitionKey, BTreeSet<LeaderEpoch>>,
 }
 
 impl Checkers {
@@ -123,10 +125,11 @@ impl Checkers {
                 writes.iter().filter(|(call, it)| it.first == *value && call.outcome != Outcome::Refusal);
             at_offset.get(offset) == Some(value) && attempts.nth(1).is_none()
         };
-        // The operator may have put lost objects back.
+        // The operator may have put lost objects back, and a second unclean election returns what the first has lost.
         let mistake = self.remote.plan.as_ref().and_then(|plan| plan.operator.mistake);
-        let is_bucket_intact = mistake.is_none_or(Mistake::is_of_one_node);
-        if let Some((offset, value)) = set_aside.iter().find(is_needless).filter(|_| is_bucket_intact) {
+        let is_loss_final = mistake.is_none_or(Mistake::is_of_one_node)
+            && self.survivors.unclean_epochs.get(&key).is_none_or(|epochs| epochs.len() < 2);
+        if let Some((offset, value)) = set_aside.iter().find(is_needless).filter(|_| is_loss_final) {
             return Some(format!("{value} is set aside, although it is served at offset {offset}"));
         }
         let is_reported = listed_files(nodes, key).next().is_some() || self.survivors.reported.contains(&key);
