@@ -9,7 +9,8 @@ use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 
 impl Recovery<'_> {
-    /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees.
+    /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. Compaction may leave any gap that
+    /// the next batch does not contradict.
     pub(super) fn confirm_header(
         &self,
         file: &dyn DiskFile,
@@ -20,7 +21,7 @@ impl Recovery<'_> {
     ) -> Result<(), ScanError> {
         let (base_offset, epoch) =
             (found.header.base_offset.get(), found.header.partition_leader_epoch.get());
-        let follows_gap = segment.next_offset < base_offset && !self.may_have_cleaned(base_offset);
+        let follows_gap = segment.next_offset < base_offset;
         let begins_epoch = self.epochs.latest().map_or(-1, |it| it.epoch) < epoch
             && self.prior.last_writer == LastWriter::Chronik;
         if !follows_gap && !begins_epoch {
@@ -33,6 +34,7 @@ impl Recovery<'_> {
         let end = found.last_offset().saturating_add(1);
         let is_end_known = || {
             next_base.is_some()
+                || self.may_have_cleaned(base_offset)
                 || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
         };
         let reason = if follows_gap && !next.map_or_else(is_end_known, |it| end <= it.base_offset.get()) {

@@ -63,6 +63,19 @@ fn a_flipped_bit_after_the_checkpoint_truncates_the_log_there() {
 }
 
 #[test]
+fn a_gap_that_the_next_batch_contradicts_is_rejected_in_a_compacted_log() {
+    let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..LogConfig::default() });
+    let log = node.log();
+    let append_one = || crate::common::compaction::append_keyed(&log, None, &["key"], Some("value"));
+    append_one();
+    let intact = log.size_bytes();
+    (0..2).for_each(|_| append_one());
+    drop(log);
+    node.disk.corrupt(&segment(0, "log"), intact + 6, 0x10).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().log_end_offset(), Offset(1));
+}
+
+#[test]
 fn a_corrupt_segment_is_truncated_and_reported_after_a_process_crash() {
     let node = Node::new(small_segments());
     let log = node.log();
