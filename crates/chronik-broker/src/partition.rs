@@ -101,7 +101,6 @@ pub(crate) struct PartitionServices {
 /// | `is_replicated` | a role change | any |
 /// | `is_in_sync` | a role change | on a follower, excludes `may_truncate` after a completed role change |
 /// | `may_truncate` | a change to follower | read by followers only; a leader may keep a stale value |
-/// | `fetches_from_hole` | a change to follower, the end of a hole | read by followers only |
 /// | `had_leader_gaps` | fetch responses, a truncation | any |
 /// | `role_change_failed` | a role change that ran | any; the role may differ from the image |
 /// | `is_role_change_postponed` | every attempted role change | any; the role may differ from the image |
@@ -131,9 +130,6 @@ pub(crate) struct Partition {
     changing_role: Mutex<()>,
     /// Whether this replica is in neither the ISR nor the ELR, so that truncating its log loses nothing committed.
     may_truncate: AtomicBool,
-    /// Whether the log had its hole when the leader epoch began. Otherwise an earlier fetch may still acknowledge records
-    /// beyond the hole, and admit this replica to the ISR after it has truncated them.
-    fetches_from_hole: AtomicBool,
     /// Whether a leader has reported gaps since this replica set its pending records aside.
     had_leader_gaps: AtomicBool,
     passed_holes: Mutex<Option<holes::PassedHoles>>,
@@ -231,7 +227,6 @@ impl Partition {
             is_role_change_postponed: AtomicBool::new(false),
             changing_role: Mutex::new(()),
             may_truncate: AtomicBool::new(false),
-            fetches_from_hole: AtomicBool::new(false),
             had_leader_gaps: AtomicBool::new(false),
             passed_holes: Mutex::default(),
             matched_in: AtomicI32::new(LeaderEpoch::NONE.get()),

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use chronik_types::Offset;
+use chronik_types::{LeaderEpoch, Offset};
 
 use crate::changes::Visitor;
 use crate::log::{View, Writer};
@@ -50,8 +50,29 @@ impl Log {
     /// or precede the log start offset.
     pub fn hole_from(&self, offset: Offset) -> Option<Range<Offset>> {
         let hole = self.holes.lock().iter().copied().find(|hole| offset.get() <= *hole)?;
+        Some(self.extent_of(hole))
+    }
+
+    fn extent_of(&self, hole: i64) -> Range<Offset> {
         let from = self.log_start_offset().max(Offset(hole));
-        Some(Offset(hole)..self.next_stored(&self.view.lock(), from.get()).max(from))
+        Offset(hole)..self.next_stored(&self.view.lock(), from.get()).max(from)
+    }
+
+    /// The hole at or after `offset` at which a follower fetches in `leader_epoch`. Without one, it fetches at the log end.
+    pub fn hole_to_fetch(&self, offset: Offset, leader_epoch: LeaderEpoch) -> Option<Range<Offset>> {
+        let holes = self.holes.lock();
+        let Some(&hole) = holes.iter().find(|hole| offset.get() <= **hole) else {
+            self.fetched_past_holes_in.fetch_max(leader_epoch.get(), Ordering::AcqRel);
+            return None;
+        };
+        drop(holes);
+        Some(self.extent_of(hole))
+    }
+
+    /// Whether a follower has fetched at the log end in this leader epoch. That fetch acknowledges the records that the log
+    /// loses later, and may still admit the replica to the ISR.
+    pub fn has_fetched_past_holes(&self, leader_epoch: LeaderEpoch) -> bool {
+        leader_epoch.get() <= self.fetched_past_holes_in.load(Ordering::Acquire)
     }
 
     /// Removes the holes at offsets whose records the leader has lost too, unless this log lacks more by now.

@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use chronik_disk::{DiskFile, OpenMode, overwrite};
@@ -93,6 +93,8 @@ pub struct Log {
     pub(crate) is_ahead_of_clock: AtomicBool,
     /// See [`Log::hole`]; sorted. Locked after all others.
     pub(crate) holes: IoMutex<Vec<i64>>,
+    /// See [`Log::has_fetched_past_holes`].
+    pub(crate) fetched_past_holes_in: AtomicI32,
     /// Reads below this offset fail if they would skip a [gap](Log::gaps).
     pub(crate) guarded_below: AtomicI64,
     /// See [`Log::lost_offset_count`].
@@ -253,6 +255,7 @@ impl Log {
             reads: crate::reader::ReadState::default(),
             remote: crate::remote::RemoteState::default(),
             holes: IoMutex::new(parts.holes),
+            fetched_past_holes_in: AtomicI32::new(i32::MIN),
             guarded_below: AtomicI64::new(crate::gaps::UNGUARDED),
             lost_offset_count: AtomicU64::new(0),
             segments_lock: IoMutex::new(()),

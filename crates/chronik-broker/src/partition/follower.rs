@@ -4,7 +4,6 @@
 //!
 //! A partition whose log could not be recovered is not fetched, because a fetch would count it as in sync.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -127,7 +126,7 @@ impl Partition {
 
     /// Returns the position from which this broker would fetch as a follower.
     pub(crate) fn fetch_position(&self) -> FetchPosition {
-        position_at(&self.log, self.leader_epoch(), self.next_hole())
+        position_at(&self.log, self.leader_epoch(), self.passed_below().unwrap_or(Offset::ZERO))
     }
 
     /// Applies the leader's fetch response. The returned position must not be sent while [`Self::is_syncing`].
@@ -360,10 +359,11 @@ impl Partition {
 
 /// Returns the position from which a follower with `log` fetches in `leader_epoch`.
 pub(crate) fn position_in(log: &Log, leader_epoch: LeaderEpoch) -> FetchPosition {
-    position_at(log, leader_epoch, log.hole_from(Offset::ZERO))
+    position_at(log, leader_epoch, Offset::ZERO)
 }
 
-fn position_at(log: &Log, leader_epoch: LeaderEpoch, hole: Option<Range<Offset>>) -> FetchPosition {
+fn position_at(log: &Log, leader_epoch: LeaderEpoch, passed_below: Offset) -> FetchPosition {
+    let hole = log.hole_to_fetch(passed_below, leader_epoch);
     // Report the epoch of the last record, not an empty epoch that this broker began as leader. A log that lost its
     // tail in a power failure would otherwise seem to match that epoch up to its end. Also stop at a hole, because the
     // leader treats everything below the fetch offset as replicated.

@@ -16,7 +16,6 @@
 //! leader's own epoch does not, because its high watermark is exact there.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use chronik_controller::REPORT_WAIT_MS;
 use chronik_log::{Log, LogError};
@@ -189,15 +188,14 @@ impl Partition {
         let (has_hole, is_within) = (self.log.hole().is_some(), self.log.hole_within().is_some());
         has_hole
             && self.state_in(image).is_some_and(|state| {
+                let has_fetched_past = self.log.has_fetched_past_holes(self.leader_epoch());
                 if self.has_passed_hole() && !state.elr.contains(&node) {
                     // Only a new leader epoch lets it act on a later loss.
-                    let is_stuck =
-                        self.next_hole().is_some() && !self.fetches_from_hole.load(Ordering::Acquire);
+                    let is_stuck = self.next_hole().is_some() && has_fetched_past;
                     return state.leader_epoch == self.leader_epoch()
                         && (is_stuck || self.is_takeover_overdue(state.isr.contains(&node)));
                 }
-                let has_fetched_past_hole = state.leader_epoch == self.leader_epoch()
-                    && !self.fetches_from_hole.load(Ordering::Acquire);
+                let has_fetched_past_hole = state.leader_epoch == self.leader_epoch() && has_fetched_past;
                 // With a hole before its start, a follower falls out of the ISR by itself, but never out of the ELR.
                 state.elr.contains(&node) && (is_within || state.leader.is_some())
                     || is_within && (state.isr.contains(&node) || has_fetched_past_hole)

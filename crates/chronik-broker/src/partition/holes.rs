@@ -37,7 +37,7 @@ pub(super) struct PassedHoles {
 }
 
 impl Partition {
-    fn passed_below(&self) -> Option<Offset> {
+    pub(super) fn passed_below(&self) -> Option<Offset> {
         self.passed_holes.lock().filter(|it| it.leader_epoch == self.leader_epoch()).map(|it| it.below)
     }
 
@@ -67,16 +67,14 @@ impl Partition {
         if has_start && self.log.log_start_offset() <= response.log_start_offset {
             self.log.clear_holes_before_start()?;
         }
-        let may_act =
-            self.may_truncate.load(Ordering::Acquire) && self.fetches_from_hole.load(Ordering::Acquire);
+        let may_act = self.may_truncate.load(Ordering::Acquire)
+            && !self.log.has_fetched_past_holes(self.leader_epoch());
         match self.next_hole().filter(|hole| may_act && hole.start == response.fetched_from) {
             Some(hole) if response.error == PASS_HOLE => self.pass_hole(&hole),
             Some(hole) if has_start => self.resolve_hole(now, &hole, response)?,
             Some(_) | None => {}
         }
-        let has_hole = self.next_hole().is_some();
-        self.fetches_from_hole.fetch_and(has_hole, Ordering::AcqRel);
-        Ok(if has_hole { backoff_ms(response.error).max(BACKOFF_MS) } else { 0 })
+        Ok(if self.next_hole().is_some() { backoff_ms(response.error).max(BACKOFF_MS) } else { 0 })
     }
 
     fn pass_hole(&self, hole: &Range<Offset>) {

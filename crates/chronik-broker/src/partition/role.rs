@@ -302,9 +302,6 @@ impl Partition {
         self.apply_mirror_reset(now, image)?;
         self.await_unsynced_records(completions);
         self.may_truncate.store(may_truncate, Ordering::Release);
-        if self.leader_epoch() < leader_epoch {
-            self.fetches_from_hole.store(self.log.hole().is_some(), Ordering::Release);
-        }
         let mut replicas = self.replicas.lock();
         if replicas.follows(leader, leader_epoch) {
             return Ok(());

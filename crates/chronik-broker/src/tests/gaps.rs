@@ -143,7 +143,7 @@ fn a_running_follower_that_loses_a_segment_truncates_only_in_a_new_leader_epoch(
         let fixture = fixture.restart();
         update_isr(&fixture, &isr);
         let partition = fixture.partition("shared", 0);
-        let epoch = partition.leader_epoch();
+        let epoch = partition.fetch_position().current_leader_epoch;
         remove_segment(&fixture.disk, "shared", 2);
         (0..5).for_each(|_| _ = fixture.run(Task::Scrub));
         offer(&fixture, 2);
@@ -152,6 +152,24 @@ fn a_running_follower_that_loses_a_segment_truncates_only_in_a_new_leader_epoch(
         offer(&fixture, 2);
         assert_eq!((offsets(&fixture), partition.leader_epoch().get()), ((0, 2), epoch.get() + 1));
     }
+}
+
+/// A follower opens its partition only for the first response.
+#[test]
+fn a_fetch_before_the_partition_is_opened_delays_the_truncation_too() {
+    let fixture = leader();
+    elect_leader(&fixture, 2);
+    update_isr(&fixture, &[2, 3]);
+    let fixture = fixture.restart();
+    let (image, partitions) = (fixture.image(), &fixture.broker.partitions);
+    let topic = image.topic("shared").unwrap();
+    let epoch = topic.partition(INDEX).unwrap().leader_epoch;
+    assert_eq!(partitions.fetch_position(topic, INDEX, epoch).fetch_offset, Offset(6));
+    remove_segment(&fixture.disk, "shared", 2);
+    (0..5).for_each(|_| _ = fixture.run(Task::Scrub));
+    assert!(partitions.get(TOPIC, INDEX).is_none());
+    offer(&fixture, 2);
+    assert_eq!(offsets(&fixture), (0, 6));
 }
 
 #[test]
