@@ -146,6 +146,11 @@ impl Node {
         self.damages.iter().any(|it| it.scope == Scope::Node && it.replica.is_none())
     }
 
+    /// Whether a file that belongs to no replica may be damaged.
+    pub(super) fn has_damaged_own_files(&self) -> bool {
+        self.damages.iter().any(|it| it.scope == Scope::Node)
+    }
+
     pub(super) fn has_flipped_batch(&self) -> bool {
         self.damages.iter().any(|it| it.is_in_batch)
     }

@@ -131,6 +131,7 @@ impl World {
         if let Some(text) = self.missing.damaged.iter().find_map(|it| self.find_replaced_log(it)) {
             self.checkers.report(Rule::MissingFiles, text);
         }
+        self.empty_foreign_dirs();
         let is_quiet = self.plan.remote.as_ref().is_some_and(|remote| remote.is_quiet);
         if !self.plan.deletes_files || !self.network.is_faulty || is_quiet {
             return;
@@ -240,6 +241,10 @@ impl World {
         if let Some(incarnation) = running.filter(|_| target.is_of_node()) {
             let at_ms = self.now_ms + self.missing.rng.below(UNNOTICED_MS_MAX);
             self.at(at_ms, Event::Kill { incarnation });
+            // A directory without its lock file looks unmounted.
+            if path.ends_with(".lock") {
+                self.nodes[node].excuse_incarnation();
+            }
         }
         let state = self.checkers.partition_state(replica.key);
         let is_last = state.is_some_and(|state| state.isr.iter().all(|member| *member == id));
@@ -269,12 +274,24 @@ impl World {
         is_replaced.then(|| format!("node {id} has lost files of {name}, and no replica reaches {end} now"))
     }
 
+    /// A node without its metadata log learns only later that another directory names a different cluster, and runs on.
+    fn empty_foreign_dirs(&mut self) {
+        for node in 0..self.nodes.len() {
+            let offline = self.nodes[node].process.iter().flat_map(|it| it.logs.dirs().offline());
+            let mut causes = offline.map(|(_, cause)| cause.to_string());
+            if let Some(cause) = causes.find(|it| it.contains("belongs to another cluster")) {
+                drop(causes);
+                self.process_failed(node, &cause);
+            }
+        }
+    }
+
     /// Follows the advice of a node that cannot start because of a damaged file. Returns whether that was the cause.
     pub(super) fn remove_damaged_files(&mut self, node: usize, error: &str) -> bool {
         let named =
             LOG_DIRS.into_iter().find(|dir| error.contains(&format!("log directory {dir} belongs to")));
         let dir = named.map(PathBuf::from).or(error.contains("join again").then(metadata_dir));
-        let Some(dir) = dir.filter(|_| self.nodes[node].has_damaged_metadata()) else { return false };
+        let Some(dir) = dir.filter(|_| self.nodes[node].has_damaged_own_files()) else { return false };
         let outcome = self.damage(node, Scope::Node, |world| empty(&world.nodes[node].disk, &dir));
         self.trace.record(format_args!("{} OPERATOR empties {}: {outcome:?}", self.now_ms, dir.display()));
         true
