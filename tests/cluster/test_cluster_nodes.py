@@ -927,6 +927,9 @@ def test_all_nodes_killed_with_full_disks_free_space_on_restart(binary: Path) ->
             expect("create", create_topics(connection, {"filling": (3, 3)})["filling"][0], 0)
             await_on_all_nodes(cluster, "filling", expected_partitions(ROUND_ROBIN[:3]))
             nearly_fill(cluster.nodes, connection, records)
+            # Retention stops at the high watermark, which cannot advance while the followers' disks are full.
+            filled_at, checkpoints = time.time(), [node.data_dir / "chronik-checkpoint" for node in cluster.nodes]
+            eventually("checkpoints", lambda: all(filled_at < path.stat().st_mtime for path in checkpoints))
             while accepts(connection, records):
                 pass
         # A supervisor or an operator restarts them more than once.

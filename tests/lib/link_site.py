@@ -278,7 +278,13 @@ class Site:
 
     def append(self, topic: str, batch: bytes = b"", partition: int = 0, transactional_id: str | None = None) -> int:
         """Like `try_append`, for a batch that must be accepted. Return its base offset."""
-        code, offset = self.try_append(topic, batch, partition, transactional_id)
+
+        def attempt() -> tuple[int, int]:
+            result = self.try_append(topic, batch, partition, transactional_id)
+            assert result[0] != NOT_ENOUGH_REPLICAS, f"{topic}-{partition} has too few in-sync replicas"
+            return result
+
+        code, offset = until_successful(attempt)
         expect(f"error of Produce to {topic}-{partition}", code, 0)
         return offset
 

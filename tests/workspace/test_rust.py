@@ -81,6 +81,8 @@ def marks_of(crate: str) -> list[pytest.MarkDecorator]:
         *([] if crate in cargo.BUILD_TIME_CRATES else [pytest.mark.rust_targets(f"--package={crate}")]),
         *([pytest.mark.default(core=crate)] if crate in CORE else []),
         *([pytest.mark.needs("openssl")] if crate in WITH_OPENSSL else []),
+        # It needs three CPU minutes, and shares the cores with many suites in the full tier.
+        *([pytest.mark.timeout(1800)] if crate == "chronik-sim" else []),
     ]
 
 
