@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+import probes
 import pytest
 from cli_tool import Tool
 from commands import cargo_messages, run
@@ -61,7 +62,11 @@ def test_launch_with_the_raft_feature_serves_kafka_topics(launched: Cluster, kaf
         assert sorted(rows) == [("1", "1,2,3"), ("2", "2,3,1"), ("3", "3,1,2")]
 
 
-def test_only_an_unoptimized_broker_says_so(binary: Path, cluster: Cluster) -> None:
+def test_only_an_unoptimized_broker_says_so(binary: Path, new_cluster: Callable[..., Cluster]) -> None:
+    cluster = new_cluster()
+    # Other tests can occupy all default ports.
+    probes.enable(cluster.nodes)
+    cluster.start()
     is_unoptimized = "unoptimized" in run(binary, "--version")
     assert binary.parent.name not in (("release", "dist") if is_unoptimized else ("debug",))
     assert ("This build is unoptimized" in cluster.nodes[0].log()) == is_unoptimized
