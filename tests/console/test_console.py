@@ -506,7 +506,7 @@ def test_group_can_be_reset_on_a_topic_that_it_never_consumed(browser: Browser, 
         page.get_by_label("Topic", exact=True).fill("payments")
         page.get_by_role("region", name="Plan").get_by_text("payments").first.wait_for()
         page.keyboard.press("Enter")
-        page.get_by_text("Reset billing to start in 3 partitions").wait_for()
+        page.get_by_role("status").get_by_text("Reset billing to start in 3 partitions").wait_for()
         page.get_by_role("link", name="payments").first.wait_for()
 
 
