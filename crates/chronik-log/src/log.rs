@@ -80,8 +80,6 @@ pub struct Log {
     unclaimed: AtomicBool,
     /// The offset up to which the log was cleaned, or [`NEVER_CLEANED`].
     cleaned_up_to: AtomicI64,
-    /// The journal's record of cleanings and moves before the restart, which a power loss keeps.
-    rewritten_below: i64,
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// Whether the directory exists. Held while it is created, and taken after `writer`.
     pub(crate) is_created: IoMutex<bool>,
@@ -197,7 +195,6 @@ pub(crate) struct LogParts {
     pub(crate) recovery_point: i64,
     /// `None` if the log was never cleaned.
     pub(crate) cleaned_up_to: Option<i64>,
-    pub(crate) rewritten_below: i64,
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// See [`Writer::epochs_unwritten`].
     pub(crate) epochs_unwritten: bool,
@@ -244,7 +241,6 @@ impl Log {
             interrupted_ms: AtomicU64::new(0),
             change_flags: AtomicU8::new(0),
             unclaimed: AtomicBool::new(false),
-            rewritten_below: parts.rewritten_below,
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
             pending_topic_id_sync: parts.pending_topic_id_sync,
             is_created: IoMutex::new(parts.is_created),
@@ -459,9 +455,10 @@ impl Log {
         (offset != NEVER_CLEANED).then_some(Offset(offset))
     }
 
-    /// Whether compaction may have passed `offset` before the restart. The recovered high watermark can be lower.
+    /// Whether compaction may have passed `offset`. After a power loss, the high watermark and the cleaned offset can both be
+    /// too low, but the active segment is never cleaned.
     pub fn may_have_cleaned(&self, offset: Offset) -> bool {
-        offset.get() < self.rewritten_below
+        self.view.lock().segments.last().is_some_and(|active| offset.get() < active.base_offset)
     }
 
     pub(crate) fn set_cleaned_up_to(&self, offset: Option<i64>) {

@@ -98,9 +98,10 @@ impl Partition {
         replacement: Replacement,
     ) -> Result<(), LogError> {
         let is_compacted = self.log.config().cleanup_policy.compact;
-        let restarts = is_compacted
-            && (offset < self.high_watermark() || self.log.may_have_cleaned(offset))
-            && !replacement.has_gaps;
+        // A member of the ISR or ELR truncates only uncommitted records, which are not compacted.
+        let may_have_cleaned = self.may_truncate.load(Ordering::Acquire) && self.log.may_have_cleaned(offset);
+        let restarts =
+            is_compacted && (offset < self.high_watermark() || may_have_cleaned) && !replacement.has_gaps;
         if restarts {
             tracing::info!(
                 "Replicating {}-{} again from the start, because its log is compacted",

@@ -130,6 +130,19 @@ fn kip_320_a_compaction_gap_is_not_reported_to_a_consumer_as_truncation() {
 /// still has the older records that the truncated ones had superseded.
 #[test]
 fn a_follower_truncated_below_its_compacted_offset_refetches_the_older_records() {
+    truncate_below_the_compacted_offset(|_| {});
+}
+
+/// A power loss can take the high watermark back below the compacted offset.
+#[test]
+fn a_follower_that_has_forgotten_its_high_watermark_refetches_the_older_records_too() {
+    truncate_below_the_compacted_offset(|follower| {
+        update_isr(follower, &[3]);
+        follower.partition("shared", 0).set_follower_high_watermark(Offset::ZERO);
+    });
+}
+
+fn truncate_below_the_compacted_offset(prepare: impl FnOnce(&Fixture)) {
     let (leader, follower) = (compacted(), compacted());
     let records: Vec<Bytes> = [("k", "older"), ("other", "value"), ("k", "newer"), ("last", "value")]
         .into_iter()
@@ -152,6 +165,7 @@ fn a_follower_truncated_below_its_compacted_offset_refetches_the_older_records()
     elect_leader(&leader, 1);
     write(&leader, keyed("new", Some("value"))).unwrap();
     elect_leader(&follower, 3);
+    prepare(&follower);
     catch_up(&follower, &leader, 2);
     assert_eq!(state(&follower), state(&leader), "REPL-3");
 }

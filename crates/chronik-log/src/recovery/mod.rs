@@ -327,7 +327,6 @@ impl Recovery<'_> {
             .is_some_and(|checkpoint| checkpoint.topic_id == topic_id && !checkpoint.is_id_unsynced);
         let parts = LogParts {
             is_created: true,
-            rewritten_below: self.cleaned_end(),
             segments,
             epochs: self.epochs,
             producers,
