@@ -357,7 +357,7 @@ def test_secured_cluster_gets_its_file_and_its_demo_data(machine: Machine) -> No
 @pytest.mark.heavy
 def test_nodes_are_in_sync_although_a_partition_with_a_lost_log_is_offline(machine: Machine) -> None:
     run = machine.start("--nodes", "3")
-    run.text("topic create orders -p 1")
+    run.text("topic create orders -p 1 min.insync.replicas=1")
     run.text("produce orders paid")
     for node in (2, 3, 1):
         run.text(f"dev stop {node}")
