@@ -94,6 +94,10 @@ impl Recovery<'_> {
             self.prior.rebooted || self.was_truncated() || self.has_journal_entry(JournalEntryKind::Clean);
         if !is_explained && self.files.iter().any(is_new) {
             self.warn(start, names::LOG, "the journal lacks a truncation; ignoring the checkpoint");
+            // Only the checkpoint shows that first segments are missing.
+            if let Some((first, _)) = self.files.keys().find(|(_, extension)| extension == names::LOG) {
+                self.record_hole(i64::MIN, *first);
+            }
             self.prior.discard_checkpoint();
             self.dir.shared.report_data_loss();
         }

@@ -81,6 +81,21 @@ fn records_that_were_fetched_again_outlast_the_deletion_of_the_journal() {
 }
 
 #[test]
+fn a_discarded_checkpoint_still_shows_that_the_first_segment_is_missing() {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 40);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let bases = bases(&node.disk);
+    node.disk.remove_file(&segment(0, "log")).unwrap();
+    // The split of a corrupt segment leaves a file that the checkpoint does not list.
+    let bytes = node.disk.read_file(&segment(bases[1], "log")).unwrap();
+    let first = BatchIter::new(&bytes).next().unwrap().unwrap().bytes.len();
+    node.disk.replace_file(&segment(bases[1], "log"), &bytes[..first]).unwrap();
+    node.disk.replace_file(&segment(bases[1] + 1, "log"), &bytes[first..]).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset::ZERO));
+}
+
+#[test]
 fn hole_outlasts_the_deletion_of_its_file() {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);
