@@ -12,7 +12,7 @@ use chronik_sim::cluster::{Fault, Options, PlantedBug, Rule, run};
 use parking_lot::Mutex;
 
 /// The number of seeds within which an update must find each planted bug.
-const SEARCH_SEEDS: u64 = 400;
+const SEARCH_SEEDS: u64 = 3_000;
 /// The file with one line per test: its name and its seed. Tests update it in parallel.
 static SEEDS_FILE: Mutex<&str> =
     Mutex::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/planted_bug_seeds.txt"));

@@ -268,6 +268,10 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     if start.bug == Some(PlantedBug::TruncateSurvivors) {
         config.initial_format = chronik_metadata::RECOVERY_FORMAT - 1;
     }
+    // Later formats distrust every node that was not shut down.
+    if start.bug == Some(PlantedBug::HideUncleanShutdowns) {
+        config.initial_format = chronik_metadata::GUARANTEE_FORMAT - 1;
+    }
     if start.bug == Some(PlantedBug::KeepDegradedNodes) {
         config.cluster_demote_enabled = false;
     }
