@@ -66,7 +66,7 @@ fn a_flipped_bit_after_the_checkpoint_truncates_the_log_there() {
 fn a_gap_that_the_next_batch_contradicts_is_rejected_in_a_compacted_log() {
     let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..LogConfig::default() });
     let log = node.log();
-    let append_one = || crate::common::compaction::append_keyed(&log, None, &["key"], Some("value"));
+    let append_one = || compaction::append_keyed(&log, None, &["key"], Some("value"));
     append_one();
     let intact = log.size_bytes();
     (0..2).for_each(|_| append_one());
