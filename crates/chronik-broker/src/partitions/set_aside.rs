@@ -183,7 +183,9 @@ impl Partitions {
             may_have_gaps: false,
         };
         if !is_replica(state) {
-            return self.settle_removed(file, verdict, filling.contains(&file.log_dir.as_path()), progress);
+            let min_insync = self.cluster.min_insync_replicas(image, &name.topic).min(state.settled_count());
+            let is_urgent = filling.contains(&file.log_dir.as_path()) && min_insync <= state.isr.len();
+            return self.settle_removed(file, verdict, is_urgent, progress);
         }
         progress.served_since = None;
         let open = || self.partition_by_id(key.topic_id, key.index.get()).ok();
@@ -211,11 +213,12 @@ impl Partitions {
     }
 
     /// Keeps the records of a removed replica that an election has lost, and deletes the others after the grace period.
+    /// It `is_urgent`, and does not wait, if the disk is filling and the partition has its minimum of in-sync replicas.
     fn settle_removed(
         &self,
         file: &SetAsideFile,
         mut verdict: Verdict<'_>,
-        is_disk_filling: bool,
+        is_urgent: bool,
         progress: &mut Progress,
     ) -> Result<Option<Range<Offset>>, LogError> {
         let split = |verdict: &Verdict<'_>| {
@@ -232,10 +235,10 @@ impl Partitions {
         // Replicas report a loss only when they return, and only a current image shows that.
         let is_served = is_served(verdict.state) && self.cluster.has_quorum_lease(now);
         progress.served_since = is_served.then(|| progress.served_since.unwrap_or(now));
-        if progress.served_since.is_none_or(|since| now.since_ms(since) < GRACE_MS && !is_disk_filling) {
+        if progress.served_since.is_none_or(|since| now.since_ms(since) < GRACE_MS && !is_urgent) {
             return Ok(None);
         }
-        let head = verdict.head.filter(|_| !is_disk_filling);
+        let head = verdict.head.filter(|_| !is_urgent);
         let Some(found_end) = self.find_in_bucket(file, file.offsets.end, head, progress) else {
             return Ok(None);
         };

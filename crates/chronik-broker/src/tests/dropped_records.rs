@@ -173,6 +173,21 @@ fn a_full_disk_sheds_a_removed_replica_without_a_grace_period() {
 }
 
 #[test]
+fn a_full_disk_keeps_a_removed_replica_while_too_few_others_are_in_sync() {
+    let fixture = started();
+    let topic = ConfigResource::Topic("shared".into());
+    apply(&fixture, vec![SetConfig::new(&topic, "min.insync.replicas", Some("2".to_owned())).into()]);
+    set_replicas(&fixture, &[2, 3], None);
+    update_isr(&fixture, &[2]);
+    fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
+    pass(&fixture, 60_000);
+    assert_eq!(on_disk(&fixture).len(), 6);
+    update_isr(&fixture, &[2, 3]);
+    pass(&fixture, 1_000);
+    assert_eq!(on_disk(&fixture).len(), 0);
+}
+
+#[test]
 fn a_removed_replica_that_cannot_be_recovered_is_set_aside_too() {
     let stopped = started().shut_down();
     stopped.disk.inject(FaultRule::once(Operation::ReadDir, "shared-0", Fault::Io));
