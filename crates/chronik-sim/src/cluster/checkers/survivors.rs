@@ -160,8 +160,12 @@ impl Checkers {
             } else if !destroyed.contains(&item) {
                 Some(format!("{value} at offset {offset} has survived, but is neither served nor set aside"))
             } else {
-                let is_gap =
-                    offset < scan.offsets.end && !at_offset.contains_key(&offset) && !self.is_compacted;
+                // The record that has taken its offset may have been deleted since.
+                let is_taken = at_offset.contains_key(&offset)
+                    || writes
+                        .iter()
+                        .any(|(later, it)| it.offset == write.offset && call.end_ms < later.end_ms);
+                let is_gap = offset < scan.offsets.end && !is_taken && !self.is_compacted;
                 (is_gap && !is_reported)
                     .then(|| format!("{value} is lost, and the gap at {offset} is not reported"))
             }
