@@ -24,6 +24,7 @@ use super::corruption::{Target, empty, metadata_dir, segments};
 use super::disks::LOG_DIRS;
 use super::effects::position;
 use super::event::Event;
+use super::node::Node;
 use super::planted_bugs::PlantedBug;
 use super::world::{CHECK_INTERVAL_MS, World};
 use crate::rng::Rng;
@@ -375,10 +376,14 @@ impl World {
                 |key: &_| world.checkers.partition_state(*key).is_some_and(|it| it.leader.is_none());
             world.missing.offline.iter().copied().filter(is_offline).collect()
         };
+        // Until a damaged node has registered again, it can become the only member of a new partition.
+        if !self.missing.offline.is_empty() || self.nodes.iter().any(Node::has_damaged_own_files) {
+            self.wait_until(CONVERGENCE_MS_MAX, "after files were damaged", Self::not_serving);
+            self.follow_repairs();
+        }
         if self.missing.offline.is_empty() {
             return self.checkers.is_ok();
         }
-        self.wait_until(CONVERGENCE_MS_MAX, "after files were damaged", Self::not_serving);
         // A running node may need this long to notice its loss.
         self.run_while(OFFLINE_MS, Self::not_repaired);
         self.run_while(OFFLINE_MS, |world| offline(world).first().map(ToString::to_string));
