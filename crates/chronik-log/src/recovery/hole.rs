@@ -94,10 +94,6 @@ impl Recovery<'_> {
             self.prior.rebooted || self.was_truncated() || self.has_journal_entry(JournalEntryKind::Clean);
         if !is_explained && self.files.iter().any(is_new) {
             self.warn(start, names::LOG, "the journal lacks a truncation; ignoring the checkpoint");
-            // Only the checkpoint shows that first segments are missing.
-            if let Some((first, _)) = self.files.keys().find(|(_, extension)| extension == names::LOG) {
-                self.record_hole(i64::MIN, *first);
-            }
             self.prior.discard_checkpoint();
             self.dir.shared.report_data_loss();
         }
@@ -205,10 +201,8 @@ impl Recovery<'_> {
     /// they were deleted, and a power loss or a full disk has dropped the journal entry. The leader's log start offset
     /// shows which. This does not apply to Kafka's directories, whose files do not always give the log start offset.
     fn missing_start(&self, segments: &[Segment]) -> Option<i64> {
-        // A log that has moved here has only journal entries until the next checkpoint.
-        let has_moved = self.prior.checkpoint.is_none() && self.has_journal_entry(JournalEntryKind::Clean);
-        let may_be_unlisted = (self.may_have_new_segments() || has_moved) && self.deleted.is_empty();
-        if !self.prior.rebooted && !may_be_unlisted || self.prior.last_writer != LastWriter::Chronik {
+        let is_explained = !self.prior.rebooted && !self.deleted.is_empty();
+        if is_explained || self.prior.last_writer != LastWriter::Chronik {
             return None;
         }
         let checkpoint = self.prior.checkpoint.as_ref();

@@ -61,6 +61,12 @@ fn a_log_that_lost_its_first_segment_reports_its_former_start() {
     assert_eq!((log.hole(), log.log_start_offset()), (None, Offset(bases[2])));
 }
 
+fn delete_journals(node: &Node) {
+    for entry in node.disk.read_dir(&dir()).unwrap().iter().filter(|it| it.name.contains("journal")) {
+        node.disk.remove_file(&dir().join(&entry.name)).unwrap();
+    }
+}
+
 #[test]
 fn records_that_were_fetched_again_outlast_the_deletion_of_the_journal() {
     let node = Node::new(LogConfig::default());
@@ -73,9 +79,7 @@ fn records_that_were_fetched_again_outlast_the_deletion_of_the_journal() {
     let node = node.restart(Crash::Process, "boot-1");
     node.log().truncate_to(now_at(0), Offset(0)).unwrap();
     append_values(&node.log(), 3);
-    for entry in node.disk.read_dir(&dir()).unwrap().iter().filter(|it| it.name.contains("journal")) {
-        node.disk.remove_file(&dir().join(&entry.name)).unwrap();
-    }
+    delete_journals(&node);
     let log = node.restart(Crash::Process, "boot-1").log();
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(3)));
 }
@@ -93,6 +97,26 @@ fn a_discarded_checkpoint_still_shows_that_the_first_segment_is_missing() {
     node.disk.replace_file(&segment(bases[1], "log"), &bytes[..first]).unwrap();
     node.disk.replace_file(&segment(bases[1] + 1, "log"), &bytes[first..]).unwrap();
     assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset::ZERO));
+}
+
+#[test]
+fn a_missing_first_segment_is_found_without_the_journal() {
+    for has_checkpoint in [false, true] {
+        let mut node = Node::new(small_segments());
+        drop(node.log());
+        if has_checkpoint {
+            node.manager.shutdown(now_at(0)).unwrap();
+            node = node.restart(Crash::Process, "boot-1");
+        }
+        append_values(&node.log(), 40);
+        delete_journals(&node);
+        node.disk.remove_file(&segment(0, "log")).unwrap();
+        assert_eq!(
+            node.restart(Crash::Process, "boot-1").log().hole(),
+            Some(Offset::ZERO),
+            "{has_checkpoint}"
+        );
+    }
 }
 
 #[test]
