@@ -2,7 +2,8 @@
 //!
 //! One task fetches: periodically, and whenever a request waits. A fetch serves only the requests that were waiting
 //! before it began. The state is loaded again if the log no longer continues it: after a truncation, or if compaction has
-//! removed records that this node has not seen, since they may have been tombstones.
+//! removed records that this node has not seen, since they may have been tombstones. A load may pass such records only
+//! for `delete.retention.ms`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -104,11 +105,25 @@ struct Replay {
     confirmed_in: Option<LeaderEpoch>,
     /// Whether the replay has reached the high watermark once.
     is_loaded: bool,
+    /// When the fetch of the first records began.
+    began_at: MonotonicMs,
+    /// How long the last load had run when it started over. The next may take twice as long, so that one completes.
+    abandoned_ms: u64,
 }
 
 impl Replay {
     fn restart(&mut self) {
-        *self = Self { losses: self.losses.clone(), ..Self::default() };
+        *self = Self { losses: self.losses.clone(), abandoned_ms: self.abandoned_ms, ..Self::default() };
+    }
+
+    /// Decides whether to continue although compaction has removed records that were not replayed.
+    fn may_skip(&mut self, now: MonotonicMs, delete_retention_ms: u64) -> bool {
+        let load_ms = now.since_ms(self.began_at);
+        let is_in_time = load_ms <= delete_retention_ms.max(self.abandoned_ms.saturating_mul(2));
+        if !is_in_time || self.is_loaded {
+            self.abandoned_ms = if self.is_loaded { 0 } else { load_ms };
+        }
+        is_in_time && !self.is_loaded
     }
 
     fn request(&self, leadership: Leadership) -> SchemaRegistryFetchRequest {
@@ -272,9 +287,7 @@ impl Registry {
         if replay.losses != losses {
             *replay = Replay { losses, ..Replay::default() };
         }
-        if located.topic.is_none() {
-            return Ok(Some(Snapshot::default()));
-        }
+        let Some(topic) = located.topic else { return Ok(Some(Snapshot::default())) };
         let leadership = located.leadership()?;
         let failed = |cause: &dyn std::fmt::Display| {
             Unavailable(format!(
@@ -282,6 +295,9 @@ impl Registry {
                 leadership.node
             ))
         };
+        if replay.next_offset.is_none() {
+            replay.began_at = self.now();
+        }
         let fetched = self.fetch(leadership, replay.request(leadership));
         let response = unless(self.leader_changed(leadership, deadline.since_ms(self.now())), fetched).await;
         let response = response.flatten().ok_or_else(|| failed(&"it does not respond"))?;
@@ -292,8 +308,9 @@ impl Registry {
         } else if error != ErrorCode::None {
             return Err(failed(&error));
         }
+        let retention_ms = || self.cluster.log_config_of(&image, &topic.name).delete_retention_ms;
         match replay.apply(name, &response.batches, response.next_offset) {
-            Ok(is_complete) if is_complete || !replay.is_loaded => {
+            Ok(is_complete) if is_complete || replay.may_skip(self.now(), retention_ms()) => {
                 replay.confirmed_in = Some(leadership.epoch);
             }
             result => {
@@ -318,5 +335,22 @@ impl Registry {
         let (done, response) = callback();
         self.fetch_channel.send_twice(leadership.node, request, 0, |_, response| done(response));
         response.await.flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_that_outlasts_the_tombstones_starts_over_with_more_time() {
+        let mut replay = Replay::default();
+        assert!(replay.may_skip(MonotonicMs(500), 500) && !replay.may_skip(MonotonicMs(600), 500));
+        replay.restart();
+        assert!(replay.may_skip(MonotonicMs(1_200), 500));
+        replay.is_loaded = true;
+        assert!(!replay.may_skip(MonotonicMs(0), 500));
+        replay.restart();
+        assert!(!replay.may_skip(MonotonicMs(600), 500));
     }
 }
