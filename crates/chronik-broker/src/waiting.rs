@@ -53,11 +53,20 @@ impl<T: Send + 'static> Waiting<T> {
 
     /// Parks the request on its connection until `deadline` at the latest. Call it once.
     pub(crate) fn park(self: &Arc<Self>, deadline: MonotonicMs) {
-        if let Some(cluster) = self.cluster.upgrade() {
-            let armed = self.timer.set(cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>));
-            debug_assert!(armed.is_ok(), "a request is parked once");
-        }
+        self.arm(deadline);
         self.park_without_deadline();
+    }
+
+    /// A timeout that ends the request at `deadline`, once it is started.
+    pub(crate) fn timeout(self: &Arc<Self>, deadline: MonotonicMs) -> Timeout {
+        Timeout { request: Arc::clone(self) as Arc<dyn Timed>, deadline }
+    }
+
+    /// Only the first call has an effect.
+    fn arm(self: &Arc<Self>, deadline: MonotonicMs) {
+        if let Some(cluster) = self.cluster.upgrade() {
+            self.timer.get_or_init(|| cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>));
+        }
     }
 
     /// Parks the request without a timer, for operations that have their own timeout. Call it once.
@@ -106,6 +115,31 @@ impl<T: Send + 'static> Waiting<T> {
         }
         if let Some(connection) = &self.connection {
             connection.unpark(self.id);
+        }
+    }
+}
+
+/// The deadline of a request that applies only to some of its waits.
+pub(crate) struct Timeout {
+    request: Arc<dyn Timed>,
+    deadline: MonotonicMs,
+}
+
+impl Timeout {
+    pub(crate) fn start(self) {
+        self.request.start(self.deadline);
+    }
+}
+
+trait Timed: Send + Sync {
+    fn start(self: Arc<Self>, deadline: MonotonicMs);
+}
+
+impl<T: Send + 'static> Timed for Waiting<T> {
+    fn start(self: Arc<Self>, deadline: MonotonicMs) {
+        self.arm(deadline);
+        if self.is_over() {
+            self.unregister();
         }
     }
 }

@@ -10,7 +10,7 @@ use chronik_types::{MonotonicMs, Now};
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::waiting::Waiting;
+use crate::waiting::{Timeout, Waiting};
 
 /// The latest time at which a request may start work. As on Kafka, work that has started continues afterwards.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +110,11 @@ impl<T: Send + 'static> Outcomes<T> {
             Ok(0) | Err(_) => self.waiting.end(self.received_at),
             Ok(timeout_ms) => self.wait_until(Some(self.received_at.monotonic.plus_ms(timeout_ms))),
         }
+    }
+
+    /// A deadline that an operation can start later.
+    pub(super) fn timeout(&self, deadline: MonotonicMs) -> Timeout {
+        self.waiting.timeout(deadline)
     }
 
     /// Like [`Self::wait`], with an absolute deadline. `None` waits indefinitely.

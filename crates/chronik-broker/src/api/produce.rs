@@ -24,7 +24,7 @@ use chronik_protocol::produce::{
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
 use chronik_security::Resource as AclResource;
-use chronik_types::{ErrorCode, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
+use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
 use smallvec::SmallVec;
 
 use crate::admission::{Batch, RequestKind, Sender, Transaction, Unverified};
@@ -36,7 +36,7 @@ use crate::config::SchemaRules;
 use crate::context::RequestContext;
 use crate::controller::CreationTrigger;
 use crate::first_batches::Sequence;
-use crate::partition::{Confirmation, Partition};
+use crate::partition::{Confirmation, Partition, Terms};
 use crate::peer::CLIENT_ID;
 use crate::reply::Response;
 use crate::schema_validation;
@@ -54,6 +54,8 @@ const DESCRIBED_RECORDS_MAX: usize = 20;
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// `acks=all`.
 const ACKS_ALL: i16 = -1;
+/// How long a batch with `acks=0` waits for a handover. Kafka ignores the timeout of such a request, so it may be 0.
+const ACKS_0_TIMEOUT_MS: u64 = 30_000;
 
 /// A batch that passed [`validate`].
 struct Accepted {
@@ -83,6 +85,7 @@ struct PendingAppend {
     /// The size before any recompression.
     received_bytes: u64,
     confirmation: Confirmation,
+    deadline: MonotonicMs,
 }
 
 /// The handler of this API.
@@ -267,10 +270,7 @@ fn append(
         respond(&responding, context, topics, acks);
     };
     let frame_bytes = context.frame_bytes;
-    // Without a quorum lease, and during a handover, every batch waits for its commit.
-    let waits_for_replicas = acks == ACKS_ALL
-        || !broker.cluster.has_quorum_lease(now.monotonic)
-        || acks != 0 && accepted.iter().any(|it| it.partition.is_handing_over());
+    let deadline = now.monotonic.plus_ms(if acks == 0 { ACKS_0_TIMEOUT_MS } else { timeout_ms });
     let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
     let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
     let mut unverified = Unverified::default();
@@ -284,6 +284,7 @@ fn append(
             sequence,
             received_bytes: records.len() as u64,
             confirmation,
+            deadline,
         };
         let transaction = transactional_id.and_then(|id| {
             let header = transactional_header(&records)?;
@@ -313,8 +314,9 @@ fn append(
     if !is_waiting {
         connection.mark_frame_released();
     }
-    // The client's timeout limits the wait for replicas, but not the wait for the leader's own log.
-    outcomes.wait_until(waits_for_replicas.then(|| now.monotonic.plus_ms(timeout_ms)));
+    // The client's timeout limits the wait for replicas, but not the wait for the leader's own log. So with other
+    // `acks`, the partition starts it.
+    outcomes.wait_until((acks == ACKS_ALL).then_some(deadline));
 }
 
 /// Returns whether the client may write to a topic. An unknown topic id passes and is reported as unknown later, which
@@ -558,8 +560,9 @@ impl PendingAppend {
 
     /// Queues a validated batch in its partition, or reports its error.
     fn enqueue(self, now: Now, partition: &Arc<Partition>, validated: Result<ValidatedBatch, AppendError>) {
-        let (validated, confirmation, sequence) =
-            ((validated, self.received_bytes), self.confirmation, self.sequence);
+        let (validated, confirmation) = ((validated, self.received_bytes), self.confirmation);
+        let timeout = (confirmation == Confirmation::Appended).then(|| self.outcomes.timeout(self.deadline));
+        let terms = Terms { confirmation, only_in: None, sequence: self.sequence, timeout };
         let done = move |_: Now, result: Result<Appended, AppendError>| {
             let mut outcome = ProducePartitionResponse::error(self.partition.index, ErrorCode::None);
             // Check `min.insync.replicas` again. If the ISR has shrunk, the records may or may not be committed.
@@ -573,7 +576,7 @@ impl PendingAppend {
             }
             self.outcomes.set(self.position, outcome);
         };
-        partition.enqueue_validated(now, validated, confirmation, sequence, Box::new(done));
+        partition.enqueue(now, validated, terms, Box::new(done));
     }
 }
 

@@ -64,9 +64,8 @@ impl PausedAppends {
         if self.is_resumed.swap(true, Ordering::AcqRel) {
             return;
         }
-        let now = self.cluster.clock.now();
         for partition in &self.partitions {
-            partition.release_appends(now);
+            partition.release_appends();
         }
     }
 

@@ -232,7 +232,7 @@ impl<C: Coordinator> Job<C> {
                         RETRY_MS
                     },
                 })?;
-                let end = partition.coordinator_log_end(partitions.cluster.clock.now());
+                let end = partition.coordinator_log_end();
                 let end = end.ok_or(Abandoned { retry_ms: NOT_COMMITTED_PAUSE_MS })?;
                 let mut coordinator = loader.new_coordinator(partitions);
                 let image = partitions.cluster.metadata.image();

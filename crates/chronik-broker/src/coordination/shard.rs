@@ -420,7 +420,7 @@ impl<C: Coordinator> Shard<C> {
             }
         }
         if let Some(partition) = queued_in {
-            partition.drain(now);
+            partition.drain();
         }
     }
 

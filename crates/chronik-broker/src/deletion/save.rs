@@ -120,7 +120,7 @@ impl Deletions {
         let partition =
             self.partitions.partition_of(topic, index).ok().filter(|it| it.check_role().is_ok())?;
         self.remote.visit_soon(key);
-        let sealed = partition.seal(now, own.aborted.contains(&index));
+        let sealed = partition.seal(own.aborted.contains(&index));
         if sealed.is_none() && !own.awaits_markers(now) && !partition.has_queued_appends() {
             own.aborted.insert(index);
             partition.abort_for_deletion(now);

@@ -23,7 +23,7 @@ impl Partition {
 
     /// Stops appends permanently, unless a transaction is open. The batches that are still queued fail when the topic is
     /// deleted.
-    pub(crate) fn seal(self: &Arc<Self>, now: Now, has_aborted: bool) -> Option<SealedLog> {
+    pub(crate) fn seal(self: &Arc<Self>, has_aborted: bool) -> Option<SealedLog> {
         // A write in flight may open a transaction, so the check needs the append lock.
         let seal = || {
             // Only its link appends to a mirror.
@@ -38,6 +38,6 @@ impl Partition {
                 has_aborted,
             })
         };
-        self.without_appends(now, seal, |log| log)
+        self.without_appends(seal, |log| log)
     }
 }

@@ -150,7 +150,7 @@ impl Partition {
             // Read under the lock, so that the position covers no records whose sync is not counted yet.
             self.position_after(fetched_from, applied)
         };
-        let applied = self.without_appends(now, apply, |applied| {
+        let applied = self.without_appends(apply, |applied| {
             self.wake_readers(now, high_watermark);
             applied
         });

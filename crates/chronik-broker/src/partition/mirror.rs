@@ -196,7 +196,7 @@ impl Partition {
             }
             ((before < end).then_some((before, end, sync_up_to)), appended.map(drop))
         };
-        self.without_appends(now, append, |(written, result)| {
+        self.without_appends(append, |(written, result)| {
             if let Some((first, end, sync_up_to)) = written {
                 self.traffic.produced(end.get() - first.get(), size_bytes);
                 self.notify(now, Change::Appended(size_bytes));

@@ -34,7 +34,7 @@ impl Partition {
         }
         let topics = self.topic_refs();
         for job in jobs {
-            let (Some(sequence), Some(batch)) = (job.sequence, &mut job.batch) else { continue };
+            let (Some(sequence), Some(batch)) = (job.terms.sequence, &mut job.batch) else { continue };
             let Sequence { producer, epoch, base } = sequence;
             let is_known = self.log.knows_producer(producer, epoch);
             if first_batches.is_early(now.monotonic, &topics, self.index, sequence, is_known)

@@ -151,7 +151,6 @@ impl Partition {
     /// Changes the log, unless the adoption in `epoch` has ended.
     fn while_adopting<T>(
         self: &Arc<Self>,
-        now: Now,
         epoch: LeaderEpoch,
         change: impl FnOnce() -> Result<T, AdoptionError>,
     ) -> Result<T, AdoptionError> {
@@ -163,7 +162,7 @@ impl Partition {
             self.remote.adopted_end.store(self.log.log_end_offset().get(), Ordering::Release);
             changed
         };
-        self.without_appends(now, checked, |result| result)
+        self.without_appends(checked, |result| result)
     }
 
     /// Removes the records that differ from the uploaded ones, and returns the offset from which to download. A tiered
@@ -174,7 +173,7 @@ impl Partition {
         epoch: LeaderEpoch,
         head: &RemoteHead,
     ) -> Result<Offset, AdoptionError> {
-        self.while_adopting(now, epoch, || {
+        self.while_adopting(epoch, || {
             let config = self.log.config();
             let evictable_end =
                 if head.is_tiered && config.is_tiered { head.checkpointed_end_offset } else { 0 };
@@ -202,7 +201,7 @@ impl Partition {
         epoch: LeaderEpoch,
         batches: Bytes,
     ) -> Result<(), AdoptionError> {
-        self.while_adopting(now, epoch, || {
+        self.while_adopting(epoch, || {
             let start = self.log.log_start_offset();
             let first = BatchHeader::parse(&batches).map_or(start, |first| first.base_offset);
             // The log start offset may be inside a batch.
@@ -225,7 +224,7 @@ impl Partition {
         epoch: LeaderEpoch,
         outcomes: Vec<(ProducerSummary, ControlType)>,
     ) -> Result<(), AdoptionError> {
-        self.while_adopting(now, epoch, || {
+        self.while_adopting(epoch, || {
             for (open, control_type) in outcomes {
                 let producer = Producer { id: open.producer_id, epoch: open.producer_epoch };
                 let marker = EndTxnMarker { control_type, coordinator_epoch: open.coordinator_epoch.max(0) };

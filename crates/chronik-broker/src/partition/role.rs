@@ -103,7 +103,7 @@ impl Partition {
             Wake::All => self.wake_all(now),
         }
         if drains {
-            self.drain(now);
+            self.drain();
         }
         outcome
     }
@@ -115,7 +115,7 @@ impl Partition {
     /// Only the first attempt waits, and not for an offloaded write: a slow disk has many of those.
     fn role_change_wait(&self) -> Duration {
         let is_slow =
-            self.is_role_change_postponed.load(Ordering::Acquire) || self.is_offloaded.load(Ordering::SeqCst);
+            self.is_role_change_postponed.load(Ordering::Acquire) || self.appends.backlog.lock().is_delegated;
         if is_slow { Duration::ZERO } else { ROLE_CHANGE_WAIT }
     }
 
@@ -195,7 +195,7 @@ impl Partition {
             completions.deferred = deferred;
             return Ok(());
         }
-        let appending = self.lock_for_role_change(&self.appending)?;
+        let appending = self.lock_for_role_change(&self.appends.appending)?;
         completions.drains = true;
         if state.leader_epoch < self.leader_epoch() || self.lifecycle.is_removed() {
             return Ok(());
@@ -294,7 +294,7 @@ impl Partition {
         if self.already_follows(leader, leader_epoch, may_truncate) {
             return Ok(());
         }
-        let _appending = self.lock_for_role_change(&self.appending)?;
+        let _appending = self.lock_for_role_change(&self.appends.appending)?;
         completions.drains = true;
         if leader_epoch < self.leader_epoch() {
             return Ok(());

@@ -8,7 +8,7 @@ use chronik_log::{AppendError, AppendOrigin, PendingBatch};
 use chronik_protocol::records::{BatchBuilder, BatchOptions, BuildError, ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, ProducerId};
 
-use super::{Confirmation, Partition};
+use super::{Partition, Terms};
 
 /// Called once with the result of a marker write.
 pub(crate) type MarkerDone = Box<dyn FnOnce(Now, ErrorCode) + Send>;
@@ -74,8 +74,8 @@ impl Partition {
         let appended = move |now: Now, result: Result<_, AppendError>| {
             done(now, result.err().map_or(ErrorCode::None, |error| error.error_code()));
         };
-        let pending = PendingBatch::new(batch, origin);
-        self.enqueue(now, pending, Confirmation::Committed, only_in, Box::new(appended));
+        let validation = self.validate(now, PendingBatch::new(batch, origin));
+        self.enqueue(now, validation, Terms::committed(only_in), Box::new(appended));
     }
 }
 

@@ -87,9 +87,7 @@ impl Registry {
                 "has fewer in-sync replicas than min.insync.replicas; start the other replicas",
             ));
         }
-        if partition.has_queued_appends()
-            || partition.coordinator_log_end(self.cluster.clock.now()) != Some(Offset(offset))
-        {
+        if partition.has_queued_appends() || partition.coordinator_log_end() != Some(Offset(offset)) {
             return Err(failed("waits for its replicas to confirm an earlier change"));
         }
         Ok(LogEnd {

@@ -118,14 +118,18 @@ pub(super) fn produce_with(fixture: &Fixture, version: i16, options: BatchOption
 }
 
 pub(super) fn produce_batch(fixture: &Fixture, version: i16, records: Bytes) -> Pending {
+    produce_with_acks(fixture, version, records, -1)
+}
+
+/// The request's timeout is one second.
+pub(super) fn produce_with_acks(fixture: &Fixture, version: i16, records: Bytes, acks: i16) -> Pending {
     let records = Some(records);
     let topic = TopicProduceData {
         name: "shared".to_owned(),
         partition_data: vec![PartitionProduceData { index: 0, records }],
         ..Default::default()
     };
-    let request =
-        ProduceRequest { acks: -1, timeout_ms: 1_000, topic_data: vec![topic], ..Default::default() };
+    let request = ProduceRequest { acks, timeout_ms: 1_000, topic_data: vec![topic], ..Default::default() };
     fixture.send(version, &request)
 }
 

@@ -72,6 +72,7 @@ mod repairs;
 mod replication_address;
 mod set_aside;
 mod shares;
+mod slow_writes;
 mod telemetry;
 mod threads;
 mod topic_partitions;

@@ -35,7 +35,7 @@ impl Partition {
             source.map_or(is_added, |source| source != leader && !self.log.open_transactions().is_empty());
         if may_miss_records && self.log.config().cleanup_policy.compact {
             let restarted =
-                self.without_appends(now, || self.restart_initial_sync(now, leader, &response), |done| done);
+                self.without_appends(|| self.restart_initial_sync(now, leader, &response), |done| done);
             if let Err(error) = restarted {
                 tracing::warn!(
                     topic = &*self.topic,

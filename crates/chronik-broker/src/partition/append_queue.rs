@@ -1,0 +1,109 @@
+//! Decides which thread writes a partition's queued batches. It knows no log, so tests can search its interleavings.
+//!
+//! The thread that gets the append lock writes all of them, or delegates that if it must not wait (ADR 84). No batch is
+//! stranded, because of one rule: whoever ends a reason to leave the queue alone drains it afterwards. The reasons are the
+//! append lock, a delegation and a pause. Each is read after the queue's own lock was taken, which orders the threads.
+
+use smallvec::SmallVec;
+
+use super::sync::{IoMutex, Mutex};
+
+/// The jobs that are written together, usually just one.
+pub(super) type Jobs<J> = SmallVec<[J; 1]>;
+
+/// What the partition's role does with queued jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gate {
+    Open,
+    Paused,
+    /// They are refused, which needs no disk.
+    Closed,
+}
+
+/// The partition of a queue.
+pub(super) trait Host {
+    type Job;
+    type Written;
+
+    /// Must not block.
+    fn gate(&self) -> Gate;
+    /// Whether this thread must leave the write to another one. Called with the append lock.
+    fn must_delegate(&self, may_wait: bool) -> bool;
+    /// Has another thread call [`AppendQueue::run_delegated`]. Returns false if those threads have stopped.
+    fn delegate(&self) -> bool;
+    /// Writes or refuses the jobs. Called with the append lock.
+    fn write(&self, jobs: Jobs<Self::Job>) -> Self::Written;
+    /// Completes them, without any lock.
+    fn settle(&self, written: Self::Written);
+}
+
+/// The jobs that wait in memory. Their number is bounded by the requests in flight.
+pub(super) struct Backlog<J> {
+    pub(super) jobs: Jobs<J>,
+    /// Whether a thread has taken jobs, and has not written them yet.
+    pub(super) is_writing: bool,
+    /// Whether a disk thread or a sync thread will drain the queue.
+    pub(super) is_delegated: bool,
+}
+
+pub(super) struct AppendQueue<J> {
+    /// Held while the log or the role changes. Drain the queue after releasing it.
+    pub(super) appending: IoMutex<()>,
+    pub(super) backlog: Mutex<Backlog<J>>,
+}
+
+impl<J> Default for AppendQueue<J> {
+    fn default() -> Self {
+        let backlog = Backlog { jobs: Jobs::new(), is_writing: false, is_delegated: false };
+        Self { appending: IoMutex::default(), backlog: Mutex::new(backlog) }
+    }
+}
+
+impl<J> AppendQueue<J> {
+    /// Writes the queued jobs, unless another thread will. Returns whether it has left some because of a pause.
+    pub(super) fn drain(&self, host: &impl Host<Job = J>) -> bool {
+        self.write_queued(host, false)
+    }
+
+    /// Drains the queue on a thread that may wait. It writes only once, so that the partitions of a slow disk take turns.
+    pub(super) fn run_delegated(&self, host: &impl Host<Job = J>) -> bool {
+        self.write_queued(host, true);
+        self.backlog.lock().is_delegated = false;
+        self.drain(host)
+    }
+
+    fn write_queued(&self, host: &impl Host<Job = J>, mut may_wait: bool) -> bool {
+        loop {
+            let backlog = self.backlog.lock();
+            let gate = (!backlog.jobs.is_empty()).then(|| host.gate());
+            match gate {
+                None | Some(Gate::Paused) => return gate.is_some(),
+                Some(Gate::Open) if backlog.is_delegated && !may_wait => return false,
+                Some(Gate::Open | Gate::Closed) => drop(backlog),
+            }
+            let Some(appending) = self.appending.try_lock() else { return false };
+            if host.gate() == Gate::Open && host.must_delegate(may_wait) {
+                drop(appending);
+                let is_delegated = std::mem::replace(&mut self.backlog.lock().is_delegated, true);
+                may_wait = !is_delegated && !host.delegate();
+                if may_wait {
+                    self.backlog.lock().is_delegated = false;
+                }
+                continue;
+            }
+            let Some(jobs) = self.begin_write(host) else { continue };
+            let written = host.write(jobs);
+            self.backlog.lock().is_writing = false;
+            drop(appending);
+            may_wait = false;
+            host.settle(written);
+        }
+    }
+
+    /// A pause either prevents the write, or finds it in progress.
+    fn begin_write(&self, host: &impl Host<Job = J>) -> Option<Jobs<J>> {
+        let mut backlog = self.backlog.lock();
+        backlog.is_writing = !backlog.jobs.is_empty() && host.gate() != Gate::Paused;
+        backlog.is_writing.then(|| std::mem::take(&mut backlog.jobs))
+    }
+}
