@@ -36,7 +36,7 @@ pub use channel::{ControllerChannel, ForwardCallback};
 pub(crate) use endpoints::is_reachable;
 pub(crate) use futures::callback;
 pub(crate) use lost_brokers::LostBrokers;
-pub(crate) use proposals::Planned;
+pub(crate) use proposals::{Done, Plan, Planned};
 pub(crate) use unissued_ids::{UnissuedIds, UsedId};
 
 /// The listener name under which a broker registers its replication address. Real listener names cannot contain `@`, so

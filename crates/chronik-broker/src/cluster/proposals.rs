@@ -9,6 +9,8 @@ use super::Cluster;
 
 /// The maximum number of times that a proposal is replanned.
 const PLANS_MAX: u32 = 10;
+/// The pause before a proposal with an unknown outcome is repeated, in milliseconds.
+const SETTLE_PAUSE_MS: u64 = 250;
 
 /// The commands to propose, and the outcome to report once they are applied.
 pub(crate) struct Planned<T> {
@@ -17,10 +19,10 @@ pub(crate) struct Planned<T> {
 }
 
 /// Plans a proposal on an image. The flag is true on the last attempt.
-type Plan<T> = Box<dyn FnMut(&MetadataImage, bool) -> Planned<T> + Send>;
+pub(crate) type Plan<T> = Box<dyn FnMut(&MetadataImage, bool) -> Planned<T> + Send>;
 
 /// Receives the outcome of the applied plan, or the error.
-type Done<T> = Box<dyn FnOnce(Result<T, ProposeError>) + Send>;
+pub(crate) type Done<T> = Box<dyn FnOnce(Result<T, ProposeError>) + Send>;
 
 impl Cluster {
     /// Plans on `image` and proposes the commands. A rejected command means that another proposal came first, so the
@@ -34,6 +36,29 @@ impl Cluster {
         done: Done<T>,
     ) {
         self.propose_within(PLANS_MAX, term, image, plan, done);
+    }
+
+    /// Repeats a proposal whose outcome is unknown, until it is applied or rejected, or the broker stops. The partition
+    /// epochs in its commands keep it from taking effect twice.
+    pub(crate) fn settle_proposal(
+        self: &Arc<Self>,
+        commands: Vec<Command>,
+        settled: Box<dyn FnOnce(bool) + Send>,
+    ) {
+        let cluster = Arc::downgrade(self);
+        self.timers.run_at(self.clock.now().monotonic.plus_ms(SETTLE_PAUSE_MS), move |_| {
+            let Some(cluster) = cluster.upgrade().filter(|it| !it.is_stopping()) else {
+                return settled(false);
+            };
+            let (batch, again) = (CommandBatch::new(commands.clone()), Arc::clone(&cluster));
+            let done: ProposalDone = Box::new(move |outcome| match outcome {
+                Ok(_) | Err(ProposeError::Refused { .. } | ProposeError::Stopped { .. }) => {
+                    settled(outcome.is_ok())
+                }
+                Err(_) => again.settle_proposal(commands, settled),
+            });
+            cluster.metadata.propose(batch, done);
+        });
     }
 
     fn propose_within<T: Send + 'static>(

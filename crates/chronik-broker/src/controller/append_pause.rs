@@ -6,9 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use chronik_metadata::{MetadataImage, ProposeError};
 use chronik_types::{MonotonicMs, Now};
+use parking_lot::Mutex;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Done, Plan, Planned};
 use crate::partition::Partition;
 use crate::timers::Expire;
 
@@ -32,17 +34,36 @@ pub(super) struct PausedAppends {
     pub(super) partitions: Vec<Arc<Partition>>,
     cluster: Arc<Cluster>,
     is_resumed: AtomicBool,
-    is_released: AtomicBool,
+    handovers: Mutex<Option<Handovers>>,
+}
+
+/// Partitions that acknowledge only committed records until this is dropped.
+pub(super) struct Handovers(Vec<Arc<Partition>>);
+
+impl Handovers {
+    pub(super) fn begin(partitions: Vec<Arc<Partition>>) -> Self {
+        for partition in &partitions {
+            partition.begin_handover();
+        }
+        Self(partitions)
+    }
+}
+
+impl Drop for Handovers {
+    fn drop(&mut self) {
+        for partition in &self.0 {
+            partition.end_handover();
+        }
+    }
 }
 
 impl PausedAppends {
     fn begin(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>) -> Self {
         for partition in &partitions {
             partition.hold_appends();
-            partition.begin_handover();
         }
-        let (is_resumed, is_released) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { partitions, cluster: Arc::clone(cluster), is_resumed, is_released }
+        let handovers = Mutex::new(Some(Handovers::begin(partitions.clone())));
+        Self { partitions, cluster: Arc::clone(cluster), is_resumed: AtomicBool::new(false), handovers }
     }
 
     fn is_all_committed(&self) -> bool {
@@ -50,13 +71,38 @@ impl PausedAppends {
     }
 
     /// Ends the handover, and resumes appends.
-    pub(super) fn release(&self) {
-        if !self.is_released.swap(true, Ordering::AcqRel) {
-            for partition in &self.partitions {
-                partition.end_handover();
-            }
-        }
+    fn release(&self) {
+        let handovers = self.handovers.lock().take();
+        drop(handovers);
         self.resume();
+    }
+
+    /// Proposes the change of leaders. The handover and `done` wait for as long as the proposal may still take effect.
+    pub(super) fn propose<T: Send + 'static>(self: Arc<Self>, mut plan: Plan<T>, done: Done<T>) {
+        let (cluster, last) = (Arc::clone(&self.cluster), Arc::new(Mutex::new(None)));
+        let planned = Arc::clone(&last);
+        let record = move |image: &MetadataImage, is_last| {
+            let Planned { commands, outcome } = plan(image, is_last);
+            *planned.lock() = Some((commands.clone(), outcome));
+            Planned { commands, outcome: () }
+        };
+        let proposed = move |result: Result<(), ProposeError>| {
+            let Some((commands, outcome)) = last.lock().take() else { return };
+            let is_unknown =
+                matches!(result, Err(ProposeError::TimedOut { .. })) && !self.partitions.is_empty();
+            let paused = Arc::clone(&self);
+            let finish = move |is_applied: bool| {
+                paused.release();
+                done(if is_applied { Ok(outcome) } else { result.map(|()| outcome) });
+            };
+            if is_unknown {
+                self.resume();
+                self.cluster.settle_proposal(commands, Box::new(finish));
+            } else {
+                finish(false);
+            }
+        };
+        cluster.propose_planned(None, &cluster.metadata.image(), Box::new(record), Box::new(proposed));
     }
 
     /// Resumes appends. Queued batches are written, or rejected if another broker now leads.

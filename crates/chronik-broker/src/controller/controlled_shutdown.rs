@@ -14,7 +14,7 @@ use chronik_metadata::{BeginControlledShutdown, Command, MetadataImage, ProposeE
 use chronik_types::NodeId;
 
 use super::Controller;
-use super::append_pause::{self, PausedAppends};
+use super::append_pause::{self, Handovers, PausedAppends};
 use crate::cluster::{Cluster, Planned};
 use crate::partition::Partition;
 
@@ -26,9 +26,13 @@ impl Controller {
     /// requests for the moved partitions have been redirected. An unregistered broker has nothing to hand over.
     pub fn hand_over(self: &Arc<Self>, done: HandoverCallback) {
         let controller = Arc::clone(self);
+        // A partition that is not paused may still get a successor before the proposal.
+        let mut led = self.partitions.open_partitions();
+        led.retain(|it| it.leads_followers());
+        let handovers = Handovers::begin(led);
         let ready = move |paused: PausedAppends| {
             let done: HandoverCallback = Box::new(move |outcome| {
-                drop(paused);
+                drop((handovers, paused));
                 done(outcome);
             });
             // Planning on the newest image avoids a retry for stale partition epochs.

@@ -176,7 +176,7 @@ impl Controller {
         }
         // Set before the image is read, so that a concurrent change clears it.
         if failover.is_withdrawn.swap(true, Ordering::AcqRel)
-            || self.plan_withdrawal(&self.cluster.metadata.image(), &[]).is_empty()
+            || self.plan_withdrawal(&self.cluster.metadata.image(), std::iter::empty()).is_empty()
         {
             return None;
         }
@@ -210,14 +210,17 @@ impl Controller {
     fn propose_withdrawal(self: Arc<Self>, paused: Arc<PausedAppends>) {
         // Appends stay paused until the outcome is known. If the metadata log is out of space too, this broker may not
         // learn that other brokers now lead.
-        let (planner, led, cluster) = (Arc::clone(&self), Arc::clone(&paused), Arc::clone(&self.cluster));
+        let (planner, led) =
+            (Arc::clone(&self), paused.partitions.iter().map(|it| it.key()).collect::<BTreeSet<_>>());
         let plan = move |image: &MetadataImage, _is_last: bool| {
-            let commands = planner.plan_withdrawal(image, &led.partitions);
+            // A partition that has got a successor since the pause began waits for the next one.
+            let is_ready = |it: &Arc<Partition>| led.contains(&it.key()) && it.is_all_committed();
+            let commands = planner
+                .plan_withdrawal(image, planner.led_with_others().into_iter().filter(|it| !is_ready(it)));
             let count = |name: &str| commands.iter().filter(|command| command.name() == name).count();
             Planned { outcome: (count("SetPartitionLeader"), count("UpdateIsr")), commands }
         };
         let done = move |outcome: Result<(usize, usize), ProposeError>| {
-            paused.release();
             match outcome {
                 Ok((_, 0)) => {}
                 Ok((_, count)) if !self.has_full_replicas(&self.cluster.metadata.image()) => tracing::warn!(
@@ -232,16 +235,19 @@ impl Controller {
             }
             self.disk_failover.is_withdrawing.store(false, Ordering::Release);
         };
-        cluster.propose_planned(None, &cluster.metadata.image(), Box::new(plan), Box::new(done));
+        paused.propose(Box::new(plan), Box::new(done));
     }
 
-    /// Plans the withdrawal. Keeps the `led` partitions that have uncommitted records, because followers may lack
-    /// records acknowledged with `acks=1`.
-    fn plan_withdrawal(&self, image: &MetadataImage, led: &[Arc<Partition>]) -> Vec<Command> {
+    /// Plans the withdrawal. Keeps leading the `uncommitted` partitions, whose followers may lack records that were
+    /// acknowledged with `acks=1`.
+    fn plan_withdrawal(
+        &self,
+        image: &MetadataImage,
+        uncommitted: impl Iterator<Item = Arc<Partition>>,
+    ) -> Vec<Command> {
         if !self.must_withdraw(image) || self.cluster.epoch_in(image).is_none() {
             return Vec::new();
         }
-        let uncommitted = led.iter().filter(|partition| !partition.is_all_committed());
         // The plan is repeated if the image is outdated, and the replica may have withdrawn by then.
         let mut incomplete = self.disk_failover.incomplete.lock().clone();
         incomplete

@@ -249,11 +249,7 @@ impl Controller {
                 let commands = elections.iter().filter_map(|it| replan(it, &planned_on, image)).collect();
                 Planned { commands, outcome: () }
             };
-            let done = move |outcome| {
-                paused.release();
-                round.finish_part(outcome);
-            };
-            cluster.propose_planned(None, &cluster.metadata.image(), Box::new(plan), Box::new(done));
+            paused.propose(Box::new(plan), Box::new(move |outcome| round.finish_part(outcome)));
         };
         append_pause::pause_until(&self.cluster, led, catch_up_ms, is_over, Box::new(propose));
     }

@@ -125,7 +125,6 @@ impl Controller {
             if let Err(error) = &outcome {
                 tracing::debug!("Cannot complete reassignments; will retry: {error}");
             }
-            paused.release();
             let mut state = controller.reassignments.0.lock();
             state.is_proposing = false;
             state.short_pause_count = if is_behind { state.short_pause_count.saturating_add(1) } else { 0 };
@@ -133,7 +132,6 @@ impl Controller {
                 state.not_before = controller.cluster.clock.now().monotonic.plus_ms(RETRY_MS);
             }
         };
-        let image = self.cluster.metadata.image();
-        self.cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
+        paused.propose(Box::new(plan), Box::new(done));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_disk::Crash;
 use chronik_metadata::{
-    AssignPartition, ConfigResource, CreateTopic, NODES_DEMOTED_CONFIG, RECOVERY_FORMAT, Roles,
+    AssignPartition, ConfigResource, CreateTopic, NODES_DEMOTED_CONFIG, ProposeError, RECOVERY_FORMAT, Roles,
     STANDING_FORMAT, SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
@@ -293,6 +293,35 @@ fn only_replicated_records_are_acknowledged_while_a_reassignment_waits_for_the_q
     replica_fetch(&fixture, 3, 1, 0);
     fixture.metadata.release();
     assert_eq!((leader(&fixture), is_acknowledged(&replicated), is_acknowledged(&lost)), (2, true, false));
+}
+
+#[test]
+fn a_handover_lasts_for_as_long_as_its_proposal_may_take_effect() {
+    let fixture = three_brokers();
+    fixture.partition("shared", 0);
+    reassign(&fixture, &[2, 3]);
+    fixture.metadata.hold();
+    fixture.run(Task::Controller);
+    assert_eq!(fixture.metadata.end_hold(|_, done| done(Err(ProposeError::TimedOut { timeout_ms: 1 }))), 1);
+    let unreplicated = write(&fixture);
+    assert!(unreplicated.lock().is_none());
+    fixture.advance(250);
+    assert_eq!((leader(&fixture), is_acknowledged(&unreplicated)), (2, false));
+}
+
+#[test]
+fn a_stopping_leader_acknowledges_only_what_a_late_successor_has() {
+    let fixture = three_brokers();
+    let set_isr = |isr: &[NodeId]| apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, isr, None).into()]);
+    set_isr(&[NodeId(1)]);
+    fixture.partition("shared", 0);
+    fixture.metadata.hold_barriers();
+    fixture.broker.controller.hand_over(Box::new(|outcome| assert!(outcome.is_ok())));
+    set_isr(&[NodeId(1), NodeId(2)]);
+    let unreplicated = write(&fixture);
+    fixture.metadata.release_barriers();
+    fixture.broker.apply_metadata();
+    assert_eq!((leader(&fixture), is_acknowledged(&unreplicated)), (2, false));
 }
 
 #[test]
