@@ -31,16 +31,24 @@ impl Links {
             suspects.iter().map(|(sent, _)| (name_of(sent), sent.fetch.assignment.leader_epoch)).collect();
         let starts = session.source.offsets_at(address, named.clone(), Position::Start).await;
         let ends = session.source.offsets_at(address, named, Position::End).await;
-        let mut commands = Vec::new();
+        let may_truncate =
+            |sent: &Sent| self.image().mirror_named(&sent.partition.topic).is_some_and(|it| it.may_truncate);
+        let (mut found, mut commands) = (Vec::new(), Vec::new());
         for (sent, suspect) in suspects {
+            let was_allowed = may_truncate(&sent);
             let remedy = match [&starts, &ends]
                 .map(|all| all.get(&name_of(&sent)).cloned().unwrap_or(Err(LinkError::Omitted)))
             {
                 [Ok(start), Ok(end)] => {
-                    self.find_remedy(session, &sent, suspect, Offset(start)..Offset(end)).await
+                    self.find_remedy(session, &sent, suspect, Offset(start)..Offset(end), was_allowed).await
                 }
                 [Err(cause), _] | [_, Err(cause)] => Err(cause),
             };
+            found.push((sent, suspect, remedy, was_allowed));
+        }
+        for (sent, suspect, remedy, was_allowed) in found {
+            // The permission may have ended while the source was compared.
+            let remedy = if was_allowed && !may_truncate(&sent) { Ok(Remedy::Retry) } else { remedy };
             match self.apply_remedy(session, &sent, suspect, remedy) {
                 Ok(planned) => commands.extend(planned),
                 Err(reason) => {
@@ -60,10 +68,9 @@ impl Links {
         sent: &Sent,
         suspect: Suspect,
         source: Range<Offset>,
+        may_truncate: bool,
     ) -> Result<Remedy, LinkError> {
         let partition = &sent.partition;
-        let may_truncate =
-            self.image().mirror_named(&partition.topic).is_some_and(|mirror| mirror.may_truncate);
         let mut remedy = remedy(suspect, partition.index.get(), &mirror_log(partition), source, may_truncate);
         while let Remedy::Truncate(search) = &mut remedy
             && let Some(offset) = search.probe()

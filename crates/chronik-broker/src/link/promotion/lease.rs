@@ -40,17 +40,20 @@ impl Links {
         let is_denied = |mirror: &MirrorImage| {
             is_failed(mirror) && mirror.denies_writes && mirror.state() != MirrorState::Promoting
         };
-        let (mut denied, mut acls) = (BTreeSet::new(), Vec::new());
-        for mirror in self.image().mirrors_of(link).filter(|it| is_denied(it)) {
-            denied.insert(mirror.topic.clone());
-            acls.extend(deny::added_acls(mirror));
-        }
-        if denied.is_empty() {
+        if !self.image().mirrors_of(link).any(|it| is_denied(it)) {
             return Ok(());
         }
-        let remove =
-            async { deny::remove(session, &session.source.view(Some(Vec::new())).await?.origin, acls).await };
-        self.within(SOURCE_WAIT_MS, remove).await?;
+        let remove = async {
+            let view = session.source.view(Some(Vec::new())).await?;
+            // Another promotion may have taken over a DENY during that wait.
+            let (mut denied, mut acls) = (BTreeSet::new(), Vec::new());
+            for mirror in self.image().mirrors_of(link).filter(|it| is_denied(it)) {
+                denied.insert(mirror.topic.clone());
+                acls.extend(deny::added_acls(mirror));
+            }
+            deny::remove(session, &view.origin, acls).await.map(|()| denied)
+        };
+        let denied = self.within(SOURCE_WAIT_MS, remove).await?;
         let clear = |mirror: &mut MirrorImage| {
             if is_denied(mirror) && denied.contains(&mirror.topic) {
                 (mirror.denies_writes, mirror.allows_everyone, mirror.deadline_ms) = (false, false, 0);
@@ -71,6 +74,16 @@ impl Driver<'_> {
         self.hold(&denied).await?;
         let acls = denied.iter().map(|topic| deny::deny_of(topic)).collect();
         self.guarded("denying writes", deny::add(self.session, &view.origin, acls)).await?.map_err(Permanent)
+    }
+
+    /// Fails if a requested DENY is missing. The end of an earlier promotion may have removed it late.
+    pub(super) async fn check_denied(&self, view: &View) -> Result<(), Obstacle> {
+        if !self.request.denies_writes {
+            return Ok(());
+        }
+        let denied = self.denied_topics(view).await?;
+        let open = self.topics.iter().find(|topic| !denied.contains(*topic));
+        open.map_or(Ok(()), |topic| Err(Permanent(LinkError::Interrupted(topic.clone()))))
     }
 
     /// Allows everything but writes again on the topics that were open to everyone until they got the DENY.

@@ -270,6 +270,7 @@ impl Driver<'_> {
         state
             .confirm(self.links.now().monotonic, &copied.partitions, &poll)
             .map_err(|it| Temporary(it.into()))?;
+        self.check_denied(&view).await?;
         self.commit(Some((&view, &poll.ends, &before_poll))).await.map_err(Permanent)?;
         Ok(copied.warnings)
     }
