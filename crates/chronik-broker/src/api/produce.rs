@@ -473,6 +473,13 @@ fn check(
     let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
     partition.check_serving().map_err(without_message)?;
     allowed?;
+    // A deletion that began while the partition was being opened has found no log to seal.
+    let latest = broker.cluster.metadata.image();
+    if let Some(topic) =
+        latest.topic_by_id(topic.id).filter(|_| latest.applied_index() != image.applied_index())
+    {
+        chronik_controller::check(&latest, topic, operation)?;
+    }
     // The partition becomes writable shortly after the image shows its promotion.
     if partition.is_mirror() {
         return Err(promotion_error(&topic.name));
