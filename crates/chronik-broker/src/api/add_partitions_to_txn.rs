@@ -108,7 +108,7 @@ fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPa
         });
         let shard = broker.transactions.shard_of(now, &transaction.transactional_id);
         // No connection is passed: `outcomes` already parks the whole request on it.
-        shard.submit(now, caller.request_id, None, respond, |coordinator| {
+        shard.submit(caller.request_id, None, respond, |coordinator, now| {
             coordinator.add_partitions_to_txn(now, &caller, &transaction)
         });
     }

@@ -61,7 +61,7 @@ impl Api for DeleteGroups {
             context.reply(&DeleteGroupsResponseV3 { results: denied, ..Default::default() });
             return;
         }
-        let (now, connection) = (context.now, context.cancelled_by());
+        let connection = context.cancelled_by();
         let contexts: Vec<_> =
             requests.iter().map(|_| coordinator_context(&broker.cluster, &context)).collect();
         let requested: Vec<Vec<String>> =
@@ -88,7 +88,7 @@ impl Api for DeleteGroups {
                     outcomes.set(position, results);
                 }
             });
-            shard.submit(now, caller.request_id, connection.as_ref(), respond, |coordinator| {
+            shard.submit(caller.request_id, connection.as_ref(), respond, |coordinator, now| {
                 coordinator.delete_groups(now, &caller, &group_ids)
             });
         }

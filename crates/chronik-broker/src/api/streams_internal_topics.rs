@@ -38,7 +38,7 @@ pub(super) fn create_missing(
         ));
     }
     drop(permissions);
-    if missing.begin_creation(now) {
+    if missing.begin_creation() {
         let (mutations, requester) = (broker.quotas.unmuted_mutations(context), context.requester());
         let attempt = Attempt { broker: Arc::clone(broker), missing, error: Mutex::default() };
         broker.cluster.with_fresh_image(move |image| {

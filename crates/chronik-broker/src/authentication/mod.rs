@@ -366,10 +366,12 @@ impl Authenticator {
             listener.and_then(|listener| listener.reauth_ms_max.get(&attempt.mechanism).copied());
         let reauth_ms =
             own_reauth_ms.or(Some(self.cluster.config.connections_max_reauth_ms)).filter(|max| 0 < *max);
+        // The client counts from the response, and the attempt may have waited for a worker.
+        let now = self.cluster.clock.now();
         let token_ms = token_ends_at
-            .map(|end| u64::try_from(end.get().saturating_sub(attempt.now.wall.get())).unwrap_or_default());
+            .map(|end| u64::try_from(end.get().saturating_sub(now.wall.get())).unwrap_or_default());
         let lifetime_ms = reauth_ms.into_iter().chain(token_ms).min();
-        let began_at = attempt.now.monotonic;
+        let began_at = now.monotonic;
         self.count(attempt.mechanism, true);
         self.cluster.report_login(
             &attempt.connection,

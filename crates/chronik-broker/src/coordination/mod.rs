@@ -206,7 +206,7 @@ impl<C: Coordinator> Shards<C> {
         for shard_id in self.loader.deletions.shard_ids() {
             let shard = self.follow_image(partitions, now, shard_id.topic_id, shard_id.index);
             match shard.filter(|shard| shard.leader_epoch() == shard_id.leader_epoch) {
-                Some(shard) => shard.flush_deletions(now),
+                Some(shard) => shard.flush_deletions(),
                 // Another coordinator may have stored offsets for a new topic of the same name since.
                 None => drop(self.loader.deletions.take(shard_id)),
             }

@@ -13,6 +13,7 @@ use chronik_log::{AppendError, AppendOrigin, Appended, PendingBatch};
 use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
+use crate::clock::SharedClock;
 use crate::connection::Connection;
 use crate::partition::Partition;
 use crate::partitions::Partitions;
@@ -28,6 +29,7 @@ pub(crate) type ResponseCallback<R> = Box<dyn FnOnce(R) + Send>;
 /// One partition of an internal topic, while this broker leads it in one epoch.
 pub(crate) struct Shard<C: Coordinator> {
     loader: Weak<Loader<C>>,
+    clock: SharedClock,
     /// `None` for the placeholder from [`Shard::not_coordinator`].
     id: Option<ShardId>,
     state: Mutex<State<C>>,
@@ -96,7 +98,7 @@ impl<C: Coordinator> Default for DeferredWork<C> {
 impl<C: Coordinator> Shard<C> {
     /// Creates the unloaded shard of a partition that this broker has started to lead.
     pub(super) fn new(partitions: &Partitions, loader: &Arc<Loader<C>>, shard_id: ShardId) -> Self {
-        Self::with(loader, Some(shard_id), Phase::Loading, loader.new_coordinator(partitions))
+        Self::with(partitions, loader, Some(shard_id), Phase::Loading, loader.new_coordinator(partitions))
     }
 
     /// Creates a placeholder that fails every request with `NOT_COORDINATOR`.
@@ -104,10 +106,16 @@ impl<C: Coordinator> Shard<C> {
         let mut coordinator = loader.new_coordinator(partitions);
         let effects = coordinator.unload();
         debug_assert!(effects.is_empty(), "a new coordinator has no pending requests");
-        Self::with(loader, None, Phase::Retired, coordinator)
+        Self::with(partitions, loader, None, Phase::Retired, coordinator)
     }
 
-    fn with(loader: &Arc<Loader<C>>, shard_id: Option<ShardId>, phase: Phase, coordinator: C) -> Self {
+    fn with(
+        partitions: &Partitions,
+        loader: &Arc<Loader<C>>,
+        shard_id: Option<ShardId>,
+        phase: Phase,
+        coordinator: C,
+    ) -> Self {
         let state = State {
             coordinator,
             phase,
@@ -119,6 +127,7 @@ impl<C: Coordinator> Shard<C> {
         };
         Self {
             loader: Arc::downgrade(loader),
+            clock: Arc::clone(&partitions.cluster.clock),
             id: shard_id,
             state: Mutex::new(state),
             outcomes: Mutex::default(),
@@ -215,27 +224,25 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Passes a request to the coordinator. Calls `respond` once, unless the client closes `connection` first. Requests
-    /// from this broker itself have no connection.
+    /// from this broker itself have no connection. `run` gets the time at which it has the shard's lock.
     pub(crate) fn submit(
         self: &Arc<Self>,
-        now: Now,
         id: RequestId,
         connection: Option<&Arc<Connection>>,
         respond: ResponseCallback<C::Response>,
-        run: impl FnOnce(&mut C) -> Effects<C::Response>,
+        run: impl FnOnce(&mut C, Now) -> Effects<C::Response>,
     ) {
-        self.submit_as(now, AppendOrigin::Coordinator, id, connection, respond, run);
+        self.submit_as(AppendOrigin::Coordinator, id, connection, respond, run);
     }
 
     /// Like [`Self::submit`], but appends with `origin`. For requests that write in a producer's transaction or end it.
     pub(crate) fn submit_as(
         self: &Arc<Self>,
-        now: Now,
         origin: AppendOrigin,
         id: RequestId,
         connection: Option<&Arc<Connection>>,
         respond: ResponseCallback<C::Response>,
-        run: impl FnOnce(&mut C) -> Effects<C::Response>,
+        run: impl FnOnce(&mut C, Now) -> Effects<C::Response>,
     ) {
         // The broker was dropped, and its connections with it.
         let Some(partitions) = self.partitions() else { return };
@@ -246,15 +253,15 @@ impl<C: Coordinator> Shard<C> {
         };
         let waiting = Waiting::new(&partitions.cluster, connection, |_| (respond, None), finish);
         self.waiting.lock().insert(id, Arc::clone(&waiting));
-        self.run(now, origin, |state| run(&mut state.coordinator));
+        self.run(origin, |state, now| run(&mut state.coordinator, now));
         if !waiting.is_over() {
             waiting.park_without_deadline();
         }
     }
 
     /// Passes an event that needs no response to the coordinator.
-    pub(crate) fn notify(self: &Arc<Self>, now: Now, run: impl FnOnce(&mut C) -> Effects<C::Response>) {
-        self.run(now, AppendOrigin::Coordinator, |state| run(&mut state.coordinator));
+    pub(crate) fn notify(self: &Arc<Self>, run: impl FnOnce(&mut C, Now) -> Effects<C::Response>) {
+        self.run(AppendOrigin::Coordinator, |state, now| run(&mut state.coordinator, now));
     }
 
     /// The partition, while its coordinator is loaded.
@@ -266,7 +273,7 @@ impl<C: Coordinator> Shard<C> {
 
     /// Reads from the coordinator.
     pub(crate) fn read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> T {
-        self.flush_deletions(now);
+        self.flush_deletions();
         let found = read(&self.state.lock().coordinator);
         self.deliver_outcomes(now);
         found
@@ -281,10 +288,10 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Applies the pending topic deletions, if there are any.
-    pub(super) fn flush_deletions(self: &Arc<Self>, now: Now) {
+    pub(super) fn flush_deletions(self: &Arc<Self>) {
         let pending = self.loader.upgrade().zip(self.id);
         if pending.is_some_and(|(loader, shard_id)| loader.deletions.contains(shard_id)) {
-            self.run(now, AppendOrigin::Coordinator, |_| Effects::default());
+            self.run(AppendOrigin::Coordinator, |_, _| Effects::default());
         }
     }
 
@@ -335,17 +342,15 @@ impl<C: Coordinator> Shard<C> {
 
     fn run(
         self: &Arc<Self>,
-        now: Now,
         origin: AppendOrigin,
-        run: impl FnOnce(&mut State<C>) -> Effects<C::Response>,
+        run: impl FnOnce(&mut State<C>, Now) -> Effects<C::Response>,
     ) {
-        let mut deferred = DeferredWork::default();
-        {
-            let mut state = self.state.lock();
-            self.apply_deletions(&mut state, now, &mut deferred);
-            let effects = run(&mut state);
-            self.apply_effects(&mut state, now, origin, effects, &mut deferred);
-        }
+        let (mut deferred, mut state) = (DeferredWork::default(), self.state.lock());
+        let now = self.clock.now();
+        self.apply_deletions(&mut state, now, &mut deferred);
+        let effects = run(&mut state, now);
+        self.apply_effects(&mut state, now, origin, effects, &mut deferred);
+        drop(state);
         self.after(now, deferred);
     }
 
@@ -539,7 +544,8 @@ impl<C: Coordinator> Expire for Shard<C> {
             self.retire()(now);
             return;
         }
-        self.run(now, AppendOrigin::Coordinator, |state| {
+        // The earlier time is right here: after a pause of the process, the quorum lease must expire before any session.
+        self.run(AppendOrigin::Coordinator, |state, _| {
             // The armed timer has fired, unless another one has replaced it since.
             if state.timer.is_some_and(|(armed, _)| armed <= now.monotonic) {
                 state.timer = None;

@@ -165,9 +165,8 @@ impl Groups {
         if cluster.config.disconnected_member_timeout_ms().is_none() {
             return;
         }
-        let now = cluster.clock.now();
         for shard in self.shards.all() {
-            shard.notify(now, |coordinator| {
+            shard.notify(|coordinator, now| {
                 coordinator.connection_closed(now, connection.0);
                 Effects::default()
             });
@@ -186,7 +185,7 @@ impl Groups {
         let acls_changed_at = self.partitions.cluster.metadata.image().acls_changed_at().get();
         let changed_at = self.topics_changed_at.load(Ordering::Relaxed).max(acls_changed_at);
         let mut regex = None;
-        self.shard_of(now, &request.group_id).notify(now, |coordinator| {
+        self.shard_of(now, &request.group_id).notify(|coordinator, now| {
             regex = coordinator.claim_regex(now, request, changed_at);
             Effects::default()
         });
@@ -238,7 +237,7 @@ impl Groups {
             connection: 0,
         };
         self.leased_shard_of(now, group_id)
-            .submit(now, request_id, None, respond, |coordinator| run(coordinator, now, &caller));
+            .submit(request_id, None, respond, |coordinator, now| run(coordinator, now, &caller));
     }
 
     /// Returns the open partition of `__consumer_offsets` that stores a group.
@@ -333,11 +332,10 @@ impl Groups {
             self.leased_shard_of(context.now, group_id)
         };
         let caller = coordinator_context(&self.partitions.cluster, &context);
-        let (now, connection) = (context.now, context.cancelled_by());
+        let connection = context.cancelled_by();
         let respond: ResponseCallback<Response> = Box::new(move |response| reply::send(context, response));
-        shard.submit_as(now, origin, caller.request_id, connection.as_ref(), respond, |coordinator| {
-            // Read the clock again, because the request may have waited for a shard that was blocked on disk IO.
-            run(coordinator, self.partitions.cluster.clock.now(), &caller)
+        shard.submit_as(origin, caller.request_id, connection.as_ref(), respond, |coordinator, now| {
+            run(coordinator, now, &caller)
         });
     }
 
@@ -386,7 +384,7 @@ impl Groups {
             };
             done(cluster.clock.now(), code);
         });
-        shard.submit_as(now, end.origin, request_id, None, respond, |coordinator| {
+        shard.submit_as(end.origin, request_id, None, respond, |coordinator, now| {
             coordinator.end_transaction(now, request_id, end.producer, end.marker)
         });
     }

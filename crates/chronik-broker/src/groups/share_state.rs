@@ -15,10 +15,10 @@ pub(super) struct StateChanger(pub(super) Arc<ShareStates>);
 impl ActionRunner<GroupCoordinator> for StateChanger {
     fn run(&self, now: Now, shard: &Arc<GroupShard>, change: StateChange) {
         let shard = Arc::clone(shard);
-        self.0.call_all(now, change.requests.clone(), move |now, results| {
+        self.0.call_all(now, change.requests.clone(), move |_, results| {
             let errors: Vec<_> =
                 results.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None)).collect();
-            shard.notify(now, |coordinator| coordinator.share_state_changed(now, &change, &errors));
+            shard.notify(|coordinator, now| coordinator.share_state_changed(now, &change, &errors));
         });
     }
 }

@@ -39,9 +39,8 @@ impl Groups {
             }
         });
         let shard = self.shard_of(now, &request.group_id);
-        shard.submit(now, caller.request_id, connection.as_ref(), respond, |coordinator| {
-            // Read the clock again, because the request may have waited for a shard that was blocked on disk IO.
-            coordinator.streams_group_heartbeat(cluster.clock.now(), &caller, request)
+        shard.submit(caller.request_id, connection.as_ref(), respond, |coordinator, now| {
+            coordinator.streams_group_heartbeat(now, &caller, request)
         });
     }
 
@@ -55,9 +54,9 @@ impl Groups {
 
 impl MissingTopics {
     /// Returns whether the caller may create the topics now. It must then call [`Self::end_creation`].
-    pub(crate) fn begin_creation(&self, now: Now) -> bool {
+    pub(crate) fn begin_creation(&self) -> bool {
         let mut may_begin = false;
-        self.shard.notify(now, |coordinator| {
+        self.shard.notify(|coordinator, now| {
             may_begin = coordinator.begin_topic_creation(now, &self.group_id);
             Effects::default()
         });
@@ -81,8 +80,8 @@ struct CreationResult {
 }
 
 impl Expire for CreationResult {
-    fn expire(self: Arc<Self>, now: Now) {
-        self.shard.notify(now, |coordinator| {
+    fn expire(self: Arc<Self>, _now: Now) {
+        self.shard.notify(|coordinator, now| {
             coordinator.end_topic_creation(now, &self.group_id, self.result.clone());
             Effects::default()
         });

@@ -27,7 +27,7 @@ impl Groups {
         let respond =
             Box::new(move |response| done(error_of(&response).unwrap_or(ErrorCode::UnknownServerError)));
         let shard = self.shards.coordinating(&self.partitions, now, group_id);
-        shard.submit(now, request_id, None, respond, |coordinator| {
+        shard.submit(request_id, None, respond, |coordinator, now| {
             if is_share {
                 coordinator.restore_share_offsets(now, &caller, group_id, &offsets)
             } else {

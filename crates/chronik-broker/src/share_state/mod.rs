@@ -103,7 +103,7 @@ impl ShareStates {
     ) {
         let request_id = RequestId(self.partitions.cluster.next_parked_id());
         let shard = self.shards.coordinating(&self.partitions, now, &id.to_string());
-        shard.submit(now, request_id, None, Box::new(done), |coordinator| {
+        shard.submit(request_id, None, Box::new(done), |coordinator, now| {
             coordinator.handle(now, request_id, id, request)
         });
     }

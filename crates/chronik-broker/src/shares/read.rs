@@ -120,6 +120,8 @@ pub(crate) fn fetch(
             Err(ErrorCode::CorruptMessage) => return Err(ErrorCode::KafkaStorageError),
             Err(error) => return Err(error),
         };
+        // The locks begin after the read.
+        let now = partition.now();
         // A leader that was deposed during the read may have truncated its log, which invalidates the result.
         leader.retire_if_deposed(now)?;
         let len_bytes = read.parts.iter().map(ResponsePart::len_bytes).sum();

@@ -134,7 +134,7 @@ fn write(fixture: &Fixture, shard: &Arc<Shard<Adder>>, batch: Batch) -> Result<i
     let (sender, receiver) = mpsc::channel();
     let id = RequestId(fixture.broker.cluster.next_parked_id());
     let respond = Box::new(move |response| sender.send(response).unwrap());
-    shard.submit(fixture.clock.now(), id, None, respond, |adder| adder.write(id, batch));
+    shard.submit(id, None, respond, |adder, _| adder.write(id, batch));
     receiver.try_recv().expect("a single replica commits at once")
 }
 
@@ -178,7 +178,7 @@ fn a_request_rejected_by_a_retired_shard_can_look_up_the_next_shard() {
             Box::new(move |response| sender.send((response, find_again().leader_epoch())).unwrap());
         // The first record of a log waits for a sync.
         fixture.hold_syncs();
-        first.submit(now, RequestId(0), None, look_up_again, |adder| {
+        first.submit(RequestId(0), None, look_up_again, |adder, _| {
             adder.write(RequestId(0), numbers(None, &[1]))
         });
         let topic = fixture.image().topic("sums").unwrap().id;

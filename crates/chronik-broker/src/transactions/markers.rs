@@ -219,7 +219,7 @@ impl MarkerSender {
         self.postpone(now, postponed);
         for (end, partitions) in placed.into_values() {
             let number = end.markers.number;
-            end.shard.notify(now, |coordinator| coordinator.markers_written(now, number, &partitions));
+            end.shard.notify(|coordinator, now| coordinator.markers_written(now, number, &partitions));
         }
     }
 
@@ -229,7 +229,7 @@ impl MarkerSender {
         }
         for PendingMarker { end, .. } in &pending {
             if !end.is_delayed.swap(true, Ordering::Relaxed) {
-                end.shard.notify(now, |coordinator| coordinator.markers_delayed(now, end.markers.number));
+                end.shard.notify(|coordinator, now| coordinator.markers_delayed(now, end.markers.number));
             }
         }
         let is_first = {

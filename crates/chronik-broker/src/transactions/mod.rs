@@ -62,10 +62,9 @@ impl ActionRunner<TransactionCoordinator> for Runner {
     fn run(&self, now: Now, shard: &Arc<TransactionShard>, action: ExternalAction) {
         match action {
             ExternalAction::ProducerId { ticket } => {
-                let (shard, cluster) = (Arc::clone(shard), Arc::clone(&self.partitions.cluster));
+                let shard = Arc::clone(shard);
                 self.producer_ids.allocate(Box::new(move |allocated| {
-                    let now = cluster.clock.now();
-                    shard.notify(now, |coordinator| coordinator.producer_id(now, ticket, allocated));
+                    shard.notify(|coordinator, now| coordinator.producer_id(now, ticket, allocated));
                 }));
             }
             ExternalAction::Markers(markers) => self.markers.write(now, shard, markers),
@@ -140,12 +139,11 @@ impl Transactions {
     ) {
         let shard = self.shard_of(context.now, transactional_id);
         let caller = coordinator_context(&self.partitions.cluster, &context);
-        let (now, connection) = (context.now, Arc::clone(&context.connection));
+        let connection = Arc::clone(&context.connection);
         let respond: ResponseCallback<TransactionResponse> =
             Box::new(move |response| reply::send(context, response));
-        shard.submit(now, caller.request_id, Some(&connection), respond, |coordinator| {
-            // Read the clock again, because the request may have waited for a shard that was blocked on disk IO.
-            run(coordinator, self.partitions.cluster.clock.now(), &caller)
+        shard.submit(caller.request_id, Some(&connection), respond, |coordinator, now| {
+            run(coordinator, now, &caller)
         });
     }
 

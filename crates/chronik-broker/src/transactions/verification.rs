@@ -95,7 +95,7 @@ impl Verifier {
                     };
                     done(clock.now(), codes_of(&verification, result));
                 });
-                shard.submit(now, request_id, None, respond, |coordinator| {
+                shard.submit(request_id, None, respond, |coordinator, now| {
                     coordinator.add_partitions_to_txn(now, &context, &transaction)
                 });
             }
