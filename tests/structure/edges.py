@@ -23,6 +23,7 @@ CRATES = [
     ["server", "sim"],
 ]
 BROKER = [
+    ["sync"],
     ["audit", "clock", "config", "connection", "deleted_topics", "registration_file", "sharded", "source_client"],
     ["budget", "first_batches", "random", "reply", "stats", "timers"],
     ["cluster", "context", "partition"],

@@ -48,6 +48,7 @@ mod share_state;
 mod shares;
 mod source_client;
 mod stats;
+mod sync;
 mod table;
 mod telemetry;
 #[cfg(test)]

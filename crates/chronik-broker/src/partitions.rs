@@ -10,7 +10,6 @@ mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use chronik_log::{DirRules, Log, LogConfig, LogError, LogManager, wait_for_lock};
@@ -250,7 +249,7 @@ impl Partitions {
         let silence_ms_max = if is_enabled { silence_ms } else { u64::MAX };
         let partitions = self.take_scheduled(Check::Replicas);
         for partition in &partitions {
-            if partition.role_change_failed.load(Ordering::Acquire) {
+            if partition.role().has_failed {
                 self.refresh_role(now, partition);
             }
             if partition.leads_followers() {
@@ -566,7 +565,7 @@ impl Partitions {
                 topic.partition(index).is_some_and(|state| partition.leader_epoch() < state.leader_epoch);
             // The image is ahead of the apply thread. A new leader must serve at once, and a deposed one must not
             // acknowledge.
-            if has_newer_epoch && !partition.role_change_failed.load(Ordering::Acquire) {
+            if has_newer_epoch && !partition.role().has_failed {
                 self.refresh_role(self.cluster.clock.now(), &partition);
             }
             return Ok(partition);

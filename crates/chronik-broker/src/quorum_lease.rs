@@ -70,7 +70,7 @@ impl Broker {
         self.controller.on_lease_lost(now);
         let partitions = self.partitions.open_partitions();
         let served_count = partitions.iter().filter(|it| it.on_lease_lost(now)).count();
-        let mut led = partitions.iter().filter(|it| it.check_role().is_ok()).peekable();
+        let mut led = partitions.iter().filter(|it| it.role().is_leading()).peekable();
         let leads_only_single_replicas = led.peek().is_some() && led.all(|it| !it.may_be_deposed());
         self.quorum_lease.is_serving.store(0 < served_count || leads_only_single_replicas, Ordering::Release);
         // Repeated on every check, because the lease may have returned briefly and loaded shards. Shards come last,

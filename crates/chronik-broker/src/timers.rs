@@ -32,6 +32,23 @@ impl<F: FnOnce(Now) + Send> Expire for Job<F> {
     }
 }
 
+/// The deadline of a request that applies only to some of its waits.
+pub(crate) struct Timeout {
+    pub(crate) request: Arc<dyn Timed>,
+    pub(crate) deadline: MonotonicMs,
+}
+
+impl Timeout {
+    pub(crate) fn start(self) {
+        self.request.start(self.deadline);
+    }
+}
+
+/// A request whose timer is not armed yet.
+pub(crate) trait Timed: Send + Sync {
+    fn start(self: Arc<Self>, deadline: MonotonicMs);
+}
+
 /// Identifies an armed timer, for disarming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimerKey {

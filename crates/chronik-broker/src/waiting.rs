@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::connection::{Connection, Parked};
-use crate::timers::{Expire, TimerKey};
+use crate::timers::{Expire, Timed, Timeout, TimerKey};
 
 /// Responds to a request with the state at the given time.
 type Finish<T> = Box<dyn Fn(T, Now) + Send + Sync>;
@@ -117,22 +117,6 @@ impl<T: Send + 'static> Waiting<T> {
             connection.unpark(self.id);
         }
     }
-}
-
-/// The deadline of a request that applies only to some of its waits.
-pub(crate) struct Timeout {
-    request: Arc<dyn Timed>,
-    deadline: MonotonicMs,
-}
-
-impl Timeout {
-    pub(crate) fn start(self) {
-        self.request.start(self.deadline);
-    }
-}
-
-trait Timed: Send + Sync {
-    fn start(self: Arc<Self>, deadline: MonotonicMs);
 }
 
 impl<T: Send + 'static> Timed for Waiting<T> {

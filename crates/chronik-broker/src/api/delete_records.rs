@@ -18,6 +18,7 @@ use chronik_types::{ErrorCode, Offset};
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::partition::Proof;
 
 use super::outcomes::Outcomes;
 
@@ -117,7 +118,7 @@ fn delete(
     };
     let stalled = broker.remote.offsets_if_stalled(&partition);
     if stalled.is_none() {
-        partition.check_leader()?;
+        partition.check_leader(Proof::Lease)?;
     }
     allowed.map_err(|error| error.code)?;
     let log = partition.log();

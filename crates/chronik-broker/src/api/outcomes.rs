@@ -10,7 +10,8 @@ use chronik_types::{MonotonicMs, Now};
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::waiting::{Timeout, Waiting};
+use crate::timers::Timeout;
+use crate::waiting::Waiting;
 
 /// The latest time at which a request may start work. As on Kafka, work that has started continues afterwards.
 #[derive(Clone, Copy, Debug)]

@@ -23,6 +23,7 @@ use chronik_protocol::produce::{
     ProduceTopicResponse, RecordError, TopicRef,
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
+use chronik_replication::WriteTerms;
 use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
 use smallvec::SmallVec;
@@ -36,7 +37,7 @@ use crate::config::SchemaRules;
 use crate::context::RequestContext;
 use crate::controller::CreationTrigger;
 use crate::first_batches::Sequence;
-use crate::partition::{Confirmation, Partition, Terms};
+use crate::partition::{Confirmation, Partition, Proof, Terms};
 use crate::peer::CLIENT_ID;
 use crate::reply::Response;
 use crate::schema_validation;
@@ -471,7 +472,7 @@ fn check(
         allowed => allowed,
     };
     let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
-    partition.check_serving().map_err(without_message)?;
+    partition.check_leader(Proof::LeaseOrReplicas).map_err(without_message)?;
     allowed?;
     // A deletion that began while the partition was being opened has found no log to seal.
     let latest = broker.cluster.metadata.image();
@@ -569,7 +570,8 @@ impl PendingAppend {
     fn enqueue(self, now: Now, partition: &Arc<Partition>, validated: Result<ValidatedBatch, AppendError>) {
         let (validated, confirmation) = ((validated, self.received_bytes), self.confirmation);
         let timeout = (confirmation == Confirmation::Appended).then(|| self.outcomes.timeout(self.deadline));
-        let terms = Terms { confirmation, only_in: None, sequence: self.sequence, timeout };
+        let terms =
+            Terms { write: WriteTerms { confirmation, only_in: None }, sequence: self.sequence, timeout };
         let done = move |_: Now, result: Result<Appended, AppendError>| {
             let mut outcome = ProducePartitionResponse::error(self.partition.index, ErrorCode::None);
             // Check `min.insync.replicas` again. If the ISR has shrunk, the records may or may not be committed.

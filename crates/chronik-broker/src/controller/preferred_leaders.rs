@@ -207,7 +207,7 @@ impl Controller {
             let (topic_id, index) = key_of(election);
             // A mirror's next leader fetches any missing records from the source, and groups wait for their commits.
             let partition = (self.partitions.get(topic_id, index))
-                .filter(|it| it.check_role().is_ok() && !it.is_mirror() && &*it.topic != OFFSETS_TOPIC)?;
+                .filter(|it| it.role().is_leading() && !it.is_mirror() && &*it.topic != OFFSETS_TOPIC)?;
             let end_offset = partition.log().log_end_offset();
             Some(Handover { partition, successor: NodeId(election.leader?), end_offset, is_degraded })
         });

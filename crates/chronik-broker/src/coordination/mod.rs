@@ -10,6 +10,7 @@
 
 mod load;
 mod loader;
+mod outcomes;
 mod shard;
 mod topic_deletions;
 mod writes;

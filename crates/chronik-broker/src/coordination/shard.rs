@@ -1,9 +1,8 @@
 //! A shard: the coordinator of one internal partition in one leader epoch, and its pending requests.
 //!
 //! The coordinator runs under the shard's lock, and its writes are queued under that lock, so they appear in the log
-//! in id order. The partition reports a write's outcome at once or later, on any thread. Outcomes are therefore queued,
-//! and the next thread that finds the lock free delivers them. Responses are sent and batches are written with no lock
-//! held, so a slow disk delays no request that writes nothing.
+//! in id order. Responses are sent and batches are written with no lock held, so a slow disk delays no request that
+//! writes nothing. `outcomes` brings the results back.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -15,12 +14,13 @@ use parking_lot::Mutex;
 
 use crate::clock::SharedClock;
 use crate::connection::Connection;
-use crate::partition::Partition;
+use crate::partition::{Partition, Proof};
 use crate::partitions::Partitions;
 use crate::timers::{Expire, TimerKey};
 use crate::waiting::Waiting;
 
 use super::loader::Loader;
+use super::outcomes::{Outcomes, Recipient};
 use super::writes::{Writes, encode, is_certain};
 
 /// Sends the response to one request.
@@ -33,8 +33,7 @@ pub(crate) struct Shard<C: Coordinator> {
     /// `None` for the placeholder from [`Shard::not_coordinator`].
     id: Option<ShardId>,
     state: Mutex<State<C>>,
-    /// Write outcomes not yet delivered to the coordinator. Bounded by its limit on pending writes.
-    outcomes: Mutex<Vec<WriteOutcome>>,
+    outcomes: Outcomes<WriteOutcome>,
     /// The requests that the coordinator holds. It completes each one, even if the client has disconnected.
     waiting: Mutex<BTreeMap<RequestId, PendingRequest<C::Response>>>,
 }
@@ -54,11 +53,15 @@ struct State<C> {
     partition: Option<Arc<Partition>>,
     /// Topics deleted while the shard was loading. Bounded by the number of topics that existed.
     deleted_topics: BTreeSet<String>,
-    /// Incremented on every load and unload. Write ids restart with each coordinator, so this keeps an earlier
-    /// coordinator's outcomes from matching the current one's writes.
     generation: u64,
     writes: Writes,
     timer: Option<(MonotonicMs, TimerKey)>,
+}
+
+impl<C> Recipient for State<C> {
+    fn generation(&self) -> u64 {
+        self.generation
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +76,6 @@ enum Phase {
 
 /// The outcome of a write.
 struct WriteOutcome {
-    generation: u64,
     write: WriteId,
     outcome: Result<Appended, AppendError>,
 }
@@ -130,7 +132,7 @@ impl<C: Coordinator> Shard<C> {
             clock: Arc::clone(&partitions.cluster.clock),
             id: shard_id,
             state: Mutex::new(state),
-            outcomes: Mutex::default(),
+            outcomes: Outcomes::new(),
             waiting: Mutex::default(),
         }
     }
@@ -163,10 +165,11 @@ impl<C: Coordinator> Shard<C> {
         let now = partitions.cluster.clock.now();
         let opened =
             partitions.partition_by_id(shard_id.topic_id, shard_id.index.get()).and_then(|partition| {
-                if !super::serves_without_lease::<C>(partitions, now, (shard_id.topic_id, shard_id.index)) {
-                    partition.check_leader()?;
-                }
-                if partition.leader_epoch() != shard_id.leader_epoch {
+                let is_waived =
+                    super::serves_without_lease::<C>(partitions, now, (shard_id.topic_id, shard_id.index));
+                if partition.check_leader(if is_waived { Proof::None } else { Proof::Lease })?
+                    != shard_id.leader_epoch
+                {
                     return Err(ErrorCode::NotLeaderOrFollower);
                 }
                 Ok(partition)
@@ -386,7 +389,7 @@ impl<C: Coordinator> Shard<C> {
                 self.leader_epoch(),
                 PendingBatch::new(batch, origin),
                 Box::new(move |now, outcome| {
-                    shard.outcomes.lock().push(WriteOutcome { generation, write: id, outcome });
+                    shard.outcomes.push(generation, WriteOutcome { write: id, outcome });
                     shard.deliver_outcomes(now);
                 }),
             );
@@ -429,29 +432,20 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// Delivers write outcomes to the coordinator, unless another thread holds the lock. Every thread calls this after
-    /// releasing the lock, so no outcome is missed.
+    /// Every thread calls this after releasing the shard's lock.
     fn deliver_outcomes(self: &Arc<Self>, now: Now) {
-        while !self.outcomes.lock().is_empty() {
-            let mut deferred = DeferredWork::default();
-            {
-                let Some(mut state) = self.state.try_lock() else { return };
-                let outcomes = std::mem::take(&mut *self.outcomes.lock());
-                for outcome in outcomes {
-                    if outcome.generation == state.generation {
-                        self.apply_outcome(&mut state, now, outcome, &mut deferred);
-                    }
-                }
-            }
-            self.finish(now, deferred);
-        }
+        self.outcomes.deliver(
+            &self.state,
+            |state, outcome, deferred| self.apply_outcome(state, now, outcome, deferred),
+            |deferred| self.finish(now, deferred),
+        );
     }
 
     fn apply_outcome(
         self: &Arc<Self>,
         state: &mut State<C>,
         now: Now,
-        WriteOutcome { write, outcome, .. }: WriteOutcome,
+        WriteOutcome { write, outcome }: WriteOutcome,
         deferred: &mut DeferredWork<C>,
     ) {
         let refused = match &outcome {
@@ -497,7 +491,7 @@ impl<C: Coordinator> Shard<C> {
             let state = self.state.lock();
             (state.generation, state.writes.undecided(position).expect("the write is in flight"))
         };
-        self.outcomes.lock().push(WriteOutcome { generation, write, outcome });
+        self.outcomes.push(generation, WriteOutcome { write, outcome });
         self.deliver_outcomes(now);
     }
 

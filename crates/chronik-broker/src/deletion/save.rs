@@ -118,7 +118,7 @@ impl Deletions {
             });
         }
         let partition =
-            self.partitions.partition_of(topic, index).ok().filter(|it| it.check_role().is_ok())?;
+            self.partitions.partition_of(topic, index).ok().filter(|it| it.role().is_leading())?;
         self.remote.visit_soon(key);
         let sealed = partition.seal(own.aborted.contains(&index));
         if sealed.is_none() && !own.awaits_markers(now) && !partition.has_queued_appends() {

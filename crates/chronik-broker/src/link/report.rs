@@ -19,6 +19,7 @@ use super::source::{Position, SourcePartition};
 use super::topics::Scope;
 use super::{Links, Session, bounded, mirrors};
 use crate::cluster::callback;
+use crate::partition::Proof;
 
 /// How long a description waits for the source's end offsets.
 const SOURCE_WAIT_MS: u64 = 5_000;
@@ -67,8 +68,11 @@ impl Links {
         for (_, topic) in mirrors(&image, &session.link.name) {
             let led = topic.partitions().filter(|(_, state)| state.leader == Some(self.cluster.node_id()));
             let partitions = led.filter_map(|(index, _)| {
-                let partition =
-                    self.partitions.partition_of(topic, index).ok().filter(|it| it.check_leader().is_ok())?;
+                let partition = self
+                    .partitions
+                    .partition_of(topic, index)
+                    .ok()
+                    .filter(|it| it.check_leader(Proof::Lease).is_ok())?;
                 let copier = session.copier.lock();
                 let progress = copier.progress(&partition);
                 let lost =

@@ -4,21 +4,13 @@
 //! stranded, because of one rule: whoever ends a reason to leave the queue alone drains it afterwards. The reasons are the
 //! append lock, a delegation and a pause. Each is read after the queue's own lock was taken, which orders the threads.
 
+use chronik_replication::RoleView;
 use smallvec::SmallVec;
 
-use super::sync::{IoMutex, Mutex};
+use crate::sync::{IoMutex, Mutex};
 
 /// The jobs that are written together, usually just one.
 pub(super) type Jobs<J> = SmallVec<[J; 1]>;
-
-/// What the partition's role does with queued jobs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gate {
-    Open,
-    Paused,
-    /// They are refused, which needs no disk.
-    Closed,
-}
 
 /// The partition of a queue.
 pub(super) trait Host {
@@ -26,13 +18,13 @@ pub(super) trait Host {
     type Written;
 
     /// Must not block.
-    fn gate(&self) -> Gate;
+    fn role(&self) -> RoleView;
     /// Whether this thread must leave the write to another one. Called with the append lock.
     fn must_delegate(&self, may_wait: bool) -> bool;
     /// Has another thread call [`AppendQueue::run_delegated`]. Returns false if those threads have stopped.
     fn delegate(&self) -> bool;
     /// Writes or refuses the jobs. Called with the append lock.
-    fn write(&self, jobs: Jobs<Self::Job>) -> Self::Written;
+    fn write(&self, role: RoleView, jobs: Jobs<Self::Job>) -> Self::Written;
     /// Completes them, without any lock.
     fn settle(&self, written: Self::Written);
 }
@@ -74,15 +66,18 @@ impl<J> AppendQueue<J> {
 
     fn write_queued(&self, host: &impl Host<Job = J>, mut may_wait: bool) -> bool {
         loop {
-            let backlog = self.backlog.lock();
-            let gate = (!backlog.jobs.is_empty()).then(|| host.gate());
-            match gate {
-                None | Some(Gate::Paused) => return gate.is_some(),
-                Some(Gate::Open) if backlog.is_delegated && !may_wait => return false,
-                Some(Gate::Open | Gate::Closed) => drop(backlog),
+            let (backlog, role) = (self.backlog.lock(), host.role());
+            if backlog.jobs.is_empty() || role.holds_appends() {
+                return !backlog.jobs.is_empty();
             }
+            // A refusal needs no disk.
+            if role.is_leading() && backlog.is_delegated && !may_wait {
+                return false;
+            }
+            drop(backlog);
             let Some(appending) = self.appending.try_lock() else { return false };
-            if host.gate() == Gate::Open && host.must_delegate(may_wait) {
+            let role = host.role();
+            if role.is_leading() && !role.is_paused && host.must_delegate(may_wait) {
                 drop(appending);
                 let is_delegated = std::mem::replace(&mut self.backlog.lock().is_delegated, true);
                 may_wait = !is_delegated && !host.delegate();
@@ -91,8 +86,8 @@ impl<J> AppendQueue<J> {
                 }
                 continue;
             }
-            let Some(jobs) = self.begin_write(host) else { continue };
-            let written = host.write(jobs);
+            let Some((role, jobs)) = self.begin_write(host) else { continue };
+            let written = host.write(role, jobs);
             self.backlog.lock().is_writing = false;
             drop(appending);
             may_wait = false;
@@ -101,9 +96,9 @@ impl<J> AppendQueue<J> {
     }
 
     /// A pause either prevents the write, or finds it in progress.
-    fn begin_write(&self, host: &impl Host<Job = J>) -> Option<Jobs<J>> {
-        let mut backlog = self.backlog.lock();
-        backlog.is_writing = !backlog.jobs.is_empty() && host.gate() != Gate::Paused;
-        backlog.is_writing.then(|| std::mem::take(&mut backlog.jobs))
+    fn begin_write(&self, host: &impl Host<Job = J>) -> Option<(RoleView, Jobs<J>)> {
+        let (mut backlog, role) = (self.backlog.lock(), host.role());
+        backlog.is_writing = !backlog.jobs.is_empty() && !role.holds_appends();
+        backlog.is_writing.then(|| (role, std::mem::take(&mut backlog.jobs)))
     }
 }

@@ -8,15 +8,15 @@ use bytes::BytesMut;
 #[cfg(test)]
 use chronik_log::AppendOrigin;
 use chronik_log::{AppendError, AppendResults, Appended, LogError, PendingBatch, ValidatedBatch};
+use chronik_replication::{Confirmation, Phase, RoleView, Verdict, WriteTerms, decide_write};
 use chronik_types::{LeaderEpoch, Now, Offset};
 use smallvec::SmallVec;
 
-use super::append_queue::{Gate, Host, Jobs};
-use super::lifecycle::Lifecycle;
+use super::append_queue::{Host, Jobs};
 use super::replicas::{Committing, deposed, undecided};
 use super::{Change, Check, Partition};
 use crate::first_batches::Sequence;
-use crate::waiting::Timeout;
+use crate::timers::Timeout;
 
 /// Called once with an append's result when it can be acknowledged: after the commit, or after the leader's write,
 /// depending on its [`Confirmation`].
@@ -29,9 +29,7 @@ pub(super) type Queued = Jobs<AppendJob>;
 
 /// What the sender of a batch requires.
 pub(crate) struct Terms {
-    pub(crate) confirmation: Confirmation,
-    /// The only leader epoch in which the batch may be written. `None` allows any.
-    pub(crate) only_in: Option<LeaderEpoch>,
+    pub(crate) write: WriteTerms,
     /// Set for an idempotent producer's batch.
     pub(crate) sequence: Option<Sequence>,
     /// Started if the batch has to wait for more than the leader's own log.
@@ -40,7 +38,11 @@ pub(crate) struct Terms {
 
 impl Terms {
     pub(super) fn committed(only_in: Option<LeaderEpoch>) -> Self {
-        Self { confirmation: Confirmation::Committed, only_in, sequence: None, timeout: None }
+        Self {
+            write: WriteTerms { confirmation: Confirmation::Committed, only_in },
+            sequence: None,
+            timeout: None,
+        }
     }
 }
 
@@ -56,15 +58,6 @@ pub(super) struct AppendJob {
     done: AppendDone,
 }
 
-/// When an append is acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Confirmation {
-    /// When it is in the leader's log (`acks` 0 and 1).
-    Appended,
-    /// When all in-sync replicas have it (`acks=all`).
-    Committed,
-}
-
 /// The result of one turn at the append lock.
 pub(super) struct Turn {
     epoch: LeaderEpoch,
@@ -78,12 +71,8 @@ impl Host for Arc<Partition> {
     type Job = AppendJob;
     type Written = Turn;
 
-    fn gate(&self) -> Gate {
-        match self.lifecycle.get() {
-            Lifecycle::Leading if 0 < self.holds_appends.load(Ordering::Acquire) => Gate::Paused,
-            Lifecycle::Leading => Gate::Open,
-            Lifecycle::NotLeading | Lifecycle::Deleted | Lifecycle::Reassigned => Gate::Closed,
-        }
+    fn role(&self) -> RoleView {
+        Partition::role(self)
     }
 
     /// Network threads never wait for a sync, such as that of the log's identity before its first batch.
@@ -105,16 +94,17 @@ impl Host for Arc<Partition> {
         self.log.offload(run)
     }
 
-    fn write(&self, queued: Queued) -> Turn {
-        // The role cannot change while the append lock is held, but it can end.
-        let (now, epoch) = (self.now(), self.leader_epoch());
+    fn write(&self, role: RoleView, queued: Queued) -> Turn {
+        let (now, epoch) = (self.now(), role.epoch);
         let (mut jobs, mut refused) = (Queued::new(), Vec::new());
         for mut job in queued {
-            if let Some(confirmation) = self.decide_write(now, job.terms.confirmation, job.terms.only_in) {
-                job.terms.confirmation = confirmation;
+            if let Verdict::Write(confirmation) =
+                decide_write(role, job.terms.write, || self.lease(now.monotonic))
+            {
+                job.terms.write.confirmation = confirmation;
                 jobs.push(job);
             } else {
-                let error = self.refusal(job.terms.only_in.unwrap_or(epoch), epoch);
+                let error = refusal(role, job.terms.write.only_in.unwrap_or(epoch));
                 self.record_rejection(job.terms.sequence, error.error_code());
                 refused.push((job, error));
             }
@@ -148,33 +138,13 @@ impl Host for Arc<Partition> {
     }
 }
 
+/// The error for a batch that was meant for the epoch `wanted`, and is not written.
+fn refusal(role: RoleView, wanted: LeaderEpoch) -> AppendError {
+    let is_deleted = wanted == role.epoch && role.phase == Phase::Deleted;
+    if is_deleted { AppendError::Log(LogError::Closed) } else { deposed(wanted, role.epoch) }
+}
+
 impl Partition {
-    /// When a batch is acknowledged, or `None` if it is refused.
-    fn decide_write(
-        &self,
-        now: Now,
-        asked: Confirmation,
-        only_in: Option<LeaderEpoch>,
-    ) -> Option<Confirmation> {
-        if only_in.is_some_and(|only| only != self.leader_epoch())
-            || self.lifecycle.get() != Lifecycle::Leading
-            || self.was_elected_as_mirror()
-        {
-            None
-        } else if asked == Confirmation::Committed {
-            Some(asked)
-        } else if self.is_replicated() && self.services.metadata.contact_until() < now.monotonic {
-            self.serves_without_lease(now.monotonic).then_some(Confirmation::Committed)
-        } else {
-            Some(if self.is_handing_over() { Confirmation::Committed } else { asked })
-        }
-    }
-
-    fn refusal(&self, wanted: LeaderEpoch, epoch: LeaderEpoch) -> AppendError {
-        let is_deleted = wanted == epoch && self.lifecycle.get() == Lifecycle::Deleted;
-        if is_deleted { AppendError::Log(LogError::Closed) } else { deposed(wanted, epoch) }
-    }
-
     /// Queues a batch, which is confirmed once it is committed.
     #[cfg(test)]
     pub(crate) fn append(
@@ -216,7 +186,12 @@ impl Partition {
         done: AppendDone,
     ) {
         let validation = self.validate(now, PendingBatch::new(batch, origin));
-        self.enqueue(now, validation, Terms { confirmation, ..Terms::committed(None) }, done);
+        self.enqueue(
+            now,
+            validation,
+            Terms { write: WriteTerms { confirmation, only_in: None }, ..Terms::committed(None) },
+            done,
+        );
     }
 
     pub(super) fn validate(&self, now: Now, pending: PendingBatch) -> Validation {
@@ -273,7 +248,7 @@ impl Partition {
     /// Returns the log end offset, or `None` if a coordinator's batch may still be queued or being written.
     pub(crate) fn coordinator_log_end(&self) -> Option<Offset> {
         let backlog = self.appends.backlog.lock();
-        let is_idle = !backlog.is_writing && backlog.jobs.iter().all(|job| job.terms.only_in.is_none());
+        let is_idle = !backlog.is_writing && backlog.jobs.iter().all(|job| job.terms.write.only_in.is_none());
         is_idle.then(|| self.log.log_end_offset())
     }
 
@@ -311,18 +286,6 @@ impl Partition {
         } else {
             work(clock.now());
         }
-    }
-
-    /// Pauses appends until another broker leads, or until a matching [`release_appends`](Self::release_appends).
-    pub(crate) fn hold_appends(&self) {
-        self.holds_appends.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// Undoes one [`hold_appends`](Self::hold_appends). Queued batches are written, or rejected if another broker now
-    /// leads.
-    pub(crate) fn release_appends(self: &Arc<Self>) {
-        self.holds_appends.fetch_sub(1, Ordering::AcqRel);
-        self.drain();
     }
 
     /// Whether batches wait in memory for another thread to write them.
@@ -412,10 +375,14 @@ impl Partition {
         results: AppendResults,
         waiting: Queued,
     ) {
-        // The role or the lease may have ended during the write, or a handover may have begun.
-        let is_immediate = |job: &AppendJob| job.terms.confirmation == Confirmation::Appended;
+        // The role or the lease may have ended during the write, or a handover may have begun. A pause or a seal only
+        // concerns later batches.
+        let role = RoleView { is_paused: false, ..self.role() };
+        let is_immediate = |job: &AppendJob| job.terms.write.confirmation == Confirmation::Appended;
+        let terms = WriteTerms { confirmation: Confirmation::Appended, only_in: Some(epoch) };
         let may_acknowledge = waiting.iter().any(is_immediate)
-            && self.decide_write(now, Confirmation::Appended, Some(epoch)) == Some(Confirmation::Appended);
+            && decide_write(role, terms, || self.lease(now.monotonic))
+                == Verdict::Write(Confirmation::Appended);
         let (mut ready, mut timeouts) = (SmallVec::<[_; 1]>::new(), Vec::new());
         let deferred = {
             let mut replicas = self.replicas.lock();

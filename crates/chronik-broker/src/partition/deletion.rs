@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use chronik_log::{AppendOrigin, TransactionNumber};
 use chronik_metadata::SealedLog;
+use chronik_replication::RoleEvent;
 use chronik_types::Now;
 
 use super::{Partition, TransactionEnd};
@@ -30,7 +31,7 @@ impl Partition {
             if !self.is_mirror() && !self.log.open_transactions().is_empty() {
                 return None;
             }
-            self.hold_appends();
+            self.set_flag(RoleEvent::Seal);
             Some(SealedLog {
                 leader_epoch: self.leader_epoch().get(),
                 start_offset: self.log.retained_start_offset().get(),

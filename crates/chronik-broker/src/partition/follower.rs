@@ -15,7 +15,6 @@ use chronik_replication::follower::{self, EpochEnd, LocalLog, STORAGE_BACKOFF_MS
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
 
 use super::Partition;
-use super::replicas::Role;
 use super::set_aside::Replacement;
 
 /// This partition's part of a leader's fetch response.
@@ -99,7 +98,7 @@ impl Partition {
     ) -> Result<(), LogError> {
         let is_compacted = self.log.config().cleanup_policy.compact;
         // A member of the ISR or ELR truncates only uncommitted records, which are not compacted.
-        let may_have_cleaned = self.may_truncate.load(Ordering::Acquire) && self.log.may_have_cleaned(offset);
+        let may_have_cleaned = self.role().may_truncate() && self.log.may_have_cleaned(offset);
         let restarts =
             is_compacted && (offset < self.high_watermark() || may_have_cleaned) && !replacement.has_gaps;
         if restarts {
@@ -138,11 +137,8 @@ impl Partition {
         let high_watermark = self.high_watermark();
         let mut sync_up_to = None;
         let apply = || {
-            let follows = matches!(
-                self.replicas.lock().role,
-                Role::Follower { leader_epoch, .. } if leader_epoch == response.leader_epoch
-            );
-            let still_follows = follows && !self.lifecycle.is_removed();
+            let role = self.role();
+            let still_follows = role.is_following() && role.epoch == response.leader_epoch;
             let applied = still_follows.then(|| self.apply_in_order(now, response, &mut sync_up_to));
             if sync_up_to.is_some() {
                 self.follower_syncs.begin_record_sync();

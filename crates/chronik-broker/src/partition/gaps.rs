@@ -141,7 +141,7 @@ impl Partition {
 
     /// On the leader, accepts the gaps in committed records once no follower can have more of them than the bucket.
     pub(crate) fn settle_gaps(&self, image: &MetadataImage) -> Result<(), LogError> {
-        if self.log.hole().is_none() || self.check_role().is_err() {
+        if self.log.hole().is_none() || !self.role().is_leading() {
             return Ok(());
         }
         let gaps = self.log.gaps();

@@ -1,7 +1,8 @@
 //! Keeps a leader that may be replaced at any moment from acknowledging records that only it has.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
+use chronik_replication::RoleEvent;
 use chronik_types::{NodeId, Offset};
 
 use super::Partition;
@@ -9,15 +10,23 @@ use super::Partition;
 impl Partition {
     /// Makes `acks=1` wait like `acks=all`, until a matching [`end_handover`](Self::end_handover).
     pub(crate) fn begin_handover(&self) {
-        self.handover_count.fetch_add(1, Ordering::AcqRel);
+        self.set_flag(RoleEvent::BeginHandover);
     }
 
     pub(crate) fn end_handover(&self) {
-        self.handover_count.fetch_sub(1, Ordering::AcqRel);
+        self.set_flag(RoleEvent::EndHandover);
     }
 
-    pub(crate) fn is_handing_over(&self) -> bool {
-        0 < self.handover_count.load(Ordering::Acquire)
+    /// Pauses appends until another broker leads, or until a matching [`release_appends`](Self::release_appends).
+    pub(crate) fn hold_appends(&self) {
+        self.set_flag(RoleEvent::Pause);
+    }
+
+    /// Undoes one [`hold_appends`](Self::hold_appends). Queued batches are written, or rejected if another broker now
+    /// leads.
+    pub(crate) fn release_appends(self: &Arc<Self>) {
+        self.set_flag(RoleEvent::Resume);
+        self.drain();
     }
 
     /// Whether an in-sync follower has all records. Appends must be paused.

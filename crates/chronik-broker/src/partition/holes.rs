@@ -13,7 +13,6 @@
 //! Each takeover is by a replica whose last gap ends earlier, so they end.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use chronik_log::LogError;
 use chronik_protocol::records::BatchIter;
@@ -67,8 +66,7 @@ impl Partition {
         if has_start && self.log.log_start_offset() <= response.log_start_offset {
             self.log.clear_holes_before_start()?;
         }
-        let may_act = self.may_truncate.load(Ordering::Acquire)
-            && !self.log.has_fetched_past_holes(self.leader_epoch());
+        let may_act = self.role().may_truncate() && !self.log.has_fetched_past_holes(self.leader_epoch());
         match self.next_hole().filter(|hole| may_act && hole.start == response.fetched_from) {
             Some(hole) if response.error == PASS_HOLE => self.pass_hole(&hole),
             Some(hole) if has_start => self.resolve_hole(now, &hole, response)?,

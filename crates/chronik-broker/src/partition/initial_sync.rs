@@ -7,7 +7,6 @@
 mod restart;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use chronik_log::LogError;
 use chronik_types::{NodeId, Offset};
@@ -24,22 +23,25 @@ const PIECE_BYTES_MAX: u64 = 32 << 20;
 
 /// The flush state of an initial sync.
 #[derive(Debug, Default)]
-pub(super) struct InitialSyncFlush {
+pub(super) struct InitialSyncFlush(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
     /// Whether an initial sync is running and its final flush has not started.
-    is_active: AtomicBool,
+    is_active: bool,
     /// The bytes received since the last flush started.
-    piece_bytes: AtomicU64,
-    is_piece_syncing: AtomicBool,
+    piece_bytes: u64,
+    is_piece_syncing: bool,
     /// The number of flushes in flight that the next fetch must wait for.
-    awaited_count: AtomicUsize,
+    awaited_count: usize,
     /// The leader from which this process last fetched during the initial sync.
-    source: Mutex<Option<NodeId>>,
+    source: Option<NodeId>,
 }
 
 impl InitialSyncFlush {
     /// Marks the start of an initial sync, if `is_initial_sync` is true.
     pub(super) fn begin_if(&self, is_initial_sync: bool) {
-        self.is_active.fetch_or(is_initial_sync, Ordering::AcqRel);
+        self.0.lock().is_active |= is_initial_sync;
     }
 }
 
@@ -47,43 +49,41 @@ impl Partition {
     /// Starts any flush that is due after a response of `size_bytes`. `high_watermark` is the leader's, or `None` if it
     /// is unknown whether the log has all committed records, as after a truncation, an error or a restart.
     pub(crate) fn flush_initial_sync(self: &Arc<Self>, high_watermark: Option<Offset>, size_bytes: u64) {
-        let copy = &self.initial_sync;
-        if !copy.is_active.load(Ordering::Acquire) {
+        let mut copy = self.initial_sync.0.lock();
+        if !copy.is_active {
             return;
         }
-        let piece_bytes = copy.piece_bytes.fetch_add(size_bytes, Ordering::AcqRel).saturating_add(size_bytes);
+        copy.piece_bytes = copy.piece_bytes.saturating_add(size_bytes);
         let end = self.log.log_end_offset();
         let is_piece = high_watermark.is_some_and(|high_watermark| end < high_watermark);
         // The initial sync of an empty log ends too. Its next record is replicated normally, and a producer may wait
         // for it.
-        if high_watermark.is_some() && !is_piece {
-            copy.is_active.store(false, Ordering::Release);
-        }
+        copy.is_active = high_watermark.is_none() || is_piece;
         if end <= self.log.log_start_offset() {
             return;
         }
         if !is_piece {
-            copy.awaited_count.fetch_add(1, Ordering::AcqRel);
-        } else if piece_bytes < PIECE_BYTES_MIN || copy.is_piece_syncing.swap(true, Ordering::AcqRel) {
+            copy.awaited_count += 1;
+        } else if copy.piece_bytes < PIECE_BYTES_MIN || std::mem::replace(&mut copy.is_piece_syncing, true) {
             return;
         }
-        copy.piece_bytes.store(0, Ordering::Release);
+        let piece_bytes = std::mem::take(&mut copy.piece_bytes);
+        drop(copy);
         let partition = Arc::clone(self);
         let synced = move |outcome: Result<Offset, LogError>| {
-            let copy = &partition.initial_sync;
+            let copy = &partition.initial_sync.0;
             match outcome {
                 // The log directory is offline, so the next fetch stays blocked.
                 Err(_) => {}
                 Ok(_) if is_piece => {
-                    if copy.is_active.load(Ordering::Acquire) {
-                        partition
-                            .log
-                            .evict_tail_from_cache(piece_bytes, copy.piece_bytes.load(Ordering::Acquire));
+                    let later_bytes = Some(copy.lock()).filter(|it| it.is_active).map(|it| it.piece_bytes);
+                    if let Some(later_bytes) = later_bytes {
+                        partition.log.evict_tail_from_cache(piece_bytes, later_bytes);
                     }
-                    copy.is_piece_syncing.store(false, Ordering::Release);
+                    copy.lock().is_piece_syncing = false;
                 }
                 // The last pieces stay in the page cache for consumers at the end of the log.
-                Ok(_) => drop(copy.awaited_count.fetch_sub(1, Ordering::AcqRel)),
+                Ok(_) => copy.lock().awaited_count -= 1,
             }
             partition.sync_finished();
         };
@@ -92,9 +92,7 @@ impl Partition {
 
     /// Returns whether the next fetch must wait for a flush of the initial sync.
     pub(crate) fn is_flushing_initial_sync(&self) -> bool {
-        let copy = &self.initial_sync;
-        0 < copy.awaited_count.load(Ordering::Acquire)
-            || copy.is_piece_syncing.load(Ordering::Acquire)
-                && PIECE_BYTES_MAX <= copy.piece_bytes.load(Ordering::Acquire)
+        let copy = self.initial_sync.0.lock();
+        0 < copy.awaited_count || copy.is_piece_syncing && PIECE_BYTES_MAX <= copy.piece_bytes
     }
 }

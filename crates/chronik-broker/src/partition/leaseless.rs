@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use chronik_replication::Leader;
-use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now};
+use chronik_types::{MonotonicMs, NodeId, Now};
 
 use super::Partition;
 use super::replicas::fail;
@@ -30,15 +30,6 @@ impl Partition {
             !leader.is_under_replicated() && leader.stopped_replicas(now, window_ms).next().is_none()
         };
         !self.services.is_lease_required && self.with_idle_fetches(is_complete) == Some(true)
-    }
-
-    /// Like [`Self::check_leader`], but accepts a leader that serves without a lease. Such a leader may have been deposed,
-    /// so its responses must follow a commit or a confirmation of its epoch.
-    pub(crate) fn check_serving(&self) -> Result<(), ErrorCode> {
-        self.check_role()?;
-        let is_refused =
-            self.may_be_deposed() && !self.serves_without_lease(self.services.clock.now().monotonic);
-        if is_refused { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
     }
 
     /// The replicas that have stopped fetching from this leader, and so may know a later one.

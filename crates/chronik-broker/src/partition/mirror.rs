@@ -4,7 +4,6 @@
 //! metadata instead, and each replica makes it itself (ADR 105).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use chronik_coordinator::Producer;
@@ -12,33 +11,21 @@ use chronik_link::epochs;
 use chronik_log::{AppendError, AppendOrigin, AppendResults, EpochEndOffset, LogError, TransactionNumber};
 use chronik_metadata::{MetadataImage, MirrorImage, MirrorReset, MirrorState};
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, patch_append};
+use chronik_replication::Phase;
 use chronik_types::{LeaderEpoch, Now, Offset};
-use parking_lot::Mutex;
 
 use super::replicas::deposed;
 use super::{Change, Check, Partition, Queued, marker_batch};
 
-#[derive(Default)]
-pub(super) struct MirrorFlags {
-    /// Whether the topic was a mirror and not promoted when this broker last became the leader.
-    is_mirror: AtomicBool,
-    /// A reset that the metadata's format cannot store.
-    planned_reset: Mutex<Option<MirrorReset>>,
-}
-
 impl Partition {
     /// On the leader, whether only a link may append.
     pub(crate) fn is_mirror(&self) -> bool {
-        self.was_elected_as_mirror() && self.check_role().is_ok()
+        self.role().phase == Phase::Leading { is_mirror: true }
     }
 
     /// The mirror of this partition's topic, unless it is promoted.
     pub(super) fn read_only_mirror<'a>(&self, image: &'a MetadataImage) -> Option<&'a Arc<MirrorImage>> {
         image.read_only_mirror(image.topic_by_id(self.topic_id)?)
-    }
-
-    pub(super) fn was_elected_as_mirror(&self) -> bool {
-        self.mirror.is_mirror.load(Ordering::Acquire)
     }
 
     /// The end of a client's leader epoch, given `end_of` for local epochs. An epoch of a link's source ends with the
@@ -70,7 +57,7 @@ impl Partition {
 
     /// Before format 17, plans a reset that only this broker makes, in case that it leads in the reset's epoch.
     pub(crate) fn plan_mirror_reset(&self, reset: MirrorReset) {
-        *self.mirror.planned_reset.lock() = Some(reset);
+        *self.planned_reset.lock() = Some(reset);
     }
 
     /// Makes the resets that the log has missed, before this replica leads, follows or reports it in a new leader epoch.
@@ -102,15 +89,15 @@ impl Partition {
 
     /// The planned reset, unless an election or a promotion has begun its epoch instead.
     fn take_planned_reset(&self, image: &MetadataImage) -> Option<MirrorReset> {
-        let planned = self.mirror.planned_reset.lock().take()?;
+        let planned = self.planned_reset.lock().take()?;
         let state = self.state_in(image)?;
         let leads =
             state.leader == Some(self.services.node_id) && state.leader_epoch.get() == planned.leader_epoch;
         (leads && self.read_only_mirror(image).is_some()).then_some(planned)
     }
 
-    /// Makes a new leader read-only if its topic is a mirror. If it is promoted, ends what the source's producers have
-    /// left: no coordinator here knows their transactions, and local producers may have their ids.
+    /// On a new leader of a promoted mirror, ends what the source's producers have left: no coordinator here knows their
+    /// transactions, and local producers may have their ids.
     pub(super) fn follow_mirror_state(
         &self,
         now: Now,
@@ -139,7 +126,6 @@ impl Partition {
                 self.log.forget_producers_below(copied_end);
             }
         }
-        self.mirror.is_mirror.store(self.read_only_mirror(image).is_some(), Ordering::Release);
         Ok(())
     }
 

@@ -13,16 +13,6 @@ use super::{Change, Partition};
 /// librdkafka return after 5 minutes, and franz-go after 30.
 const FOLLOWER_READ_MS_MAX: u64 = 31 * 60_000;
 
-/// A consumer's `isolation.level`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Isolation {
-    /// All records below the high watermark.
-    #[default]
-    ReadUncommitted,
-    /// The records below the last stable offset.
-    ReadCommitted,
-}
-
 /// Counts the bytes that become readable for `read_committed` consumers.
 ///
 /// A `read_committed` watcher is not woken while an open transaction hides the new records, or its consumer would spin
@@ -63,16 +53,11 @@ pub(super) struct Redirects {
 }
 
 impl Partition {
-    /// Sets whether this broker is in the ISR. Returns whether it has just left.
-    pub(super) fn leaves_isr(&self, is_in_sync: bool) -> bool {
-        self.is_in_sync.swap(is_in_sync, Ordering::AcqRel) && !is_in_sync
-    }
-
     /// Fails if this follower cannot serve consumers. An out-of-sync follower may lag indefinitely, one without a
     /// quorum lease cannot know whether it is in sync, and one with a hole in its log would skip records.
     pub(crate) fn check_follower(&self) -> Result<(), ErrorCode> {
         let has_no_hole = || self.log.hole_within().is_none();
-        if self.is_in_sync.load(Ordering::Acquire) && !self.may_be_deposed() && has_no_hole() {
+        if self.role().is_in_sync && !self.may_be_deposed() && has_no_hole() {
             Ok(())
         } else {
             Err(ErrorCode::NotLeaderOrFollower)

@@ -13,19 +13,16 @@ use chronik_log::{
 };
 use chronik_metadata::{MetadataImage, PartitionKey, RemoteContents, RemoteHead};
 use chronik_protocol::records::{BatchHeader, BatchIter, BuildError, ControlType, EndTxnMarker};
+use chronik_replication::Phase;
 use chronik_types::{LeaderEpoch, Now, Offset};
-use parking_lot::Mutex;
 use thiserror::Error;
 
-use super::replicas::Role;
 use super::set_aside::Replacement;
 use super::{Check, LeaderResponse, Partition, marker_batch};
 
 /// The state of a partition that only remote storage uses.
 #[derive(Default)]
 pub(super) struct RemoteFlags {
-    /// The leader epoch in which this replica was elected, if it has to adopt records first.
-    adopts_in: Mutex<Option<LeaderEpoch>>,
     /// The log end offset after an adoption's last change. The replica leads only once it has synced that far.
     adopted_end: AtomicI64,
     /// Whether the log may lack the state of producers whose batches are all evicted.
@@ -71,9 +68,9 @@ impl Partition {
 
     /// Decides whether a new leader must adopt records before it leads. The image includes every commit that earlier
     /// leaders can make, because it includes the election.
-    pub(super) fn begin_adoption_if_behind(&self, image: &MetadataImage, epoch: LeaderEpoch) -> bool {
+    pub(super) fn must_adopt(&self, image: &MetadataImage) -> bool {
         let adopted_end = Offset(self.remote.adopted_end.load(Ordering::Acquire));
-        let is_behind = image.is_adoption_undecided()
+        image.is_adoption_undecided()
             || image.remote_head(self.key()).is_some_and(|head| {
                 !self.has_uploaded_records(head)
                     || self.log.recovery_point() < adopted_end.min(self.log.log_end_offset())
@@ -81,18 +78,13 @@ impl Partition {
                         // One that began in deleted records may be unknown to the replica that has uploaded past it.
                         Some(Offset(head.start_offset)) <= open.current_txn_start_offset
                     })
-            });
-        *self.remote.adopts_in.lock() = is_behind.then_some(epoch);
-        if !is_behind {
-            self.request_idle_producers();
-        }
-        is_behind
+            })
     }
 
     /// The epoch in which this replica is elected, but has not adopted the uploaded records yet.
     pub(crate) fn adopts_in(&self) -> Option<LeaderEpoch> {
-        let epoch = *self.remote.adopts_in.lock();
-        epoch.filter(|epoch| *epoch == self.leader_epoch() && !self.lifecycle.is_removed())
+        let role = self.role();
+        (role.phase == Phase::Adopting).then_some(role.epoch)
     }
 
     /// Whether the log reaches the end of the uploaded records, and has the same record there.
@@ -250,8 +242,7 @@ impl Partition {
 
     /// Does the same once a head shows that these records are deleted, because an idle leader sends no further response.
     pub(crate) fn follow_head_start(&self, head: &RemoteHead) -> Result<(), LogError> {
-        let is_follower = matches!(self.replicas.lock().role, Role::Follower { .. });
-        if is_follower && self.log.hole().is_none() {
+        if self.role().is_following() && self.log.hole().is_none() {
             let leader_start = self.remote.leader_start.load(Ordering::SeqCst);
             self.delete_committed_below(Offset(head.start_offset.min(leader_start)))?;
         }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use chronik_log::{AppendError, Appended};
-use chronik_replication::Leader;
-use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionEpoch};
+use chronik_replication::{Leader, Role};
+use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, PartitionEpoch};
 
 use super::AppendDone;
 
@@ -18,23 +18,6 @@ const COMMITTING_MAX: usize = 100_000;
 
 /// The maximum number of `DeleteRecords` requests that wait for a partition's replicas.
 const TRIMMING_MAX: usize = 1_000;
-
-/// This broker's role for a partition.
-#[derive(Debug, Default)]
-pub(super) enum Role {
-    /// The partition has no leader, or no image has been applied yet.
-    #[default]
-    None,
-    /// This broker is the leader.
-    Leader(Box<Leader>),
-    /// This broker is a follower.
-    Follower {
-        /// The leader.
-        leader: NodeId,
-        /// The leader's epoch.
-        leader_epoch: LeaderEpoch,
-    },
-}
 
 /// An append that is in the log, and is acknowledged once it is committed.
 pub(super) struct Committing {
@@ -65,6 +48,7 @@ pub(super) enum FailedProposal {
 /// The partition state that replication changes, under one lock.
 #[derive(Default)]
 pub(super) struct Replicas {
+    /// Only `Partition::apply` passes events to it, because that publishes its view.
     pub(super) role: Role,
     /// Keyed by the high watermark that completes the append, then by arrival. Bounded by the requests in flight on all
     /// connections.
@@ -87,29 +71,16 @@ pub(super) struct Replicas {
 impl Replicas {
     /// The leader's state, if this broker leads.
     pub(super) fn leader(&mut self) -> Option<&mut Leader> {
-        match &mut self.role {
-            Role::Leader(leader) => Some(leader),
-            Role::None | Role::Follower { .. } => None,
-        }
+        self.role.leader()
     }
 
     /// Whether this broker leads, in this epoch.
     pub(super) fn leads_in(&self, epoch: LeaderEpoch) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.leader_epoch() == epoch)
+        self.role.view().leads_in(epoch)
     }
 
-    /// Whether this broker follows `leader` in this epoch.
-    pub(super) fn follows(&self, leader: Option<NodeId>, epoch: LeaderEpoch) -> bool {
-        matches!(
-            (&self.role, leader),
-            (Role::Follower { leader: known, leader_epoch }, Some(leader))
-                if *known == leader && *leader_epoch == epoch
-        )
-    }
-
-    /// Starts a new role. Clears the previous role's state, and returns its waiting appends.
-    pub(super) fn begin(&mut self, role: Role, log_end_offset: Offset) -> Vec<Committing> {
-        self.role = role;
+    /// Clears the previous role's state, and returns its waiting appends.
+    pub(super) fn begin_role(&mut self, log_end_offset: Offset) -> Vec<Committing> {
         self.uncommitted.clear();
         self.syncing.clear();
         self.written_end = log_end_offset;
@@ -271,7 +242,7 @@ mod tests {
         }
         assert_eq!(replicas.take_committed(Offset(1)).len(), 0);
         assert_eq!(replicas.take_committed(Offset(5)).len(), 3);
-        assert_eq!(replicas.begin(Role::None, Offset(10)).len(), 1);
+        assert_eq!(replicas.begin_role(Offset(10)).len(), 1);
     }
 
     #[test]

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_log::{LogError, wait_for_lock};
+use chronik_log::{AppendError, LogError, wait_for_lock};
 use chronik_metadata::{MetadataImage, PartitionImage};
-use chronik_replication::{Effects, Leader, LeaderPartitionState};
-use chronik_types::{LeaderEpoch, NodeId, Now, Offset};
+use chronik_replication::{Duty, Effects, Leader, LeaderPartitionState, Plan, RoleEvent, Transition};
+use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::replicas::{Committing, Role, Trimming, fail};
+use super::replicas::{Committing, Replicas, Trimming, fail};
 use super::replication::{Deferred, LeaderContext};
 use super::{Check, Partition, remote_bounds};
 
@@ -68,24 +68,22 @@ impl Partition {
         leader_context_in: impl FnOnce(&MetadataImage) -> LeaderContext<'_>,
     ) -> Result<(), RoleChangeError> {
         let mut completions = Completions::default();
-        let outcome = self.lock_for_role_change(&self.changing_role).and_then(|_changing_role| {
-            let image = self.services.metadata.image();
-            let Some(state) = self.state_in(&image).filter(|_| !self.lifecycle.is_removed()) else {
-                return Ok(());
-            };
-            self.log.set_remote_bounds(remote_bounds(&image, self.key()), image.applied_index());
-            let outcome = self.change_role(now, state, &leader_context_in(&image), &mut completions);
-            if !matches!(outcome, Err(RoleChangeError::Postponed)) {
-                self.role_change_failed.store(outcome.is_err(), Ordering::Release);
-            }
-            outcome
-        });
-        let is_postponed = matches!(outcome, Err(RoleChangeError::Postponed));
-        self.is_role_change_postponed.store(is_postponed, Ordering::Release);
-        if outcome.is_err() {
-            self.resign_if_deposed(&mut completions);
-        }
-        if self.role_change_failed.load(Ordering::Acquire) {
+        let changing_role = self.lock_for_role_change(&self.changing_role);
+        let outcome = if changing_role.is_ok() {
+            self.follow_image(now, leader_context_in, &mut completions)
+        } else {
+            Err(RoleChangeError::Postponed)
+        };
+        let newest_epoch =
+            || self.state_in(&self.services.metadata.image()).map_or(LeaderEpoch::NONE, |it| it.leader_epoch);
+        let event = match outcome {
+            Ok(()) => RoleEvent::Complete,
+            Err(RoleChangeError::Postponed) => RoleEvent::Postpone(newest_epoch()),
+            Err(RoleChangeError::Log(_)) => RoleEvent::Fail(newest_epoch()),
+        };
+        self.apply(&mut self.replicas.lock(), event, &mut completions);
+        drop(changing_role);
+        if self.role().has_failed {
             self.schedule(Check::Replicas);
         }
         self.schedule(Check::Transactions);
@@ -108,14 +106,61 @@ impl Partition {
         outcome
     }
 
+    /// Passes an event to the role, publishes its view, and takes the requests that it ends.
+    fn apply(&self, replicas: &mut Replicas, event: RoleEvent, completions: &mut Completions) {
+        let transition = replicas.role.apply(event);
+        self.role.store(replicas.role.view().to_bits(), Ordering::Release);
+        if matches!(transition, Transition::Elected | Transition::NotLeading) {
+            completions.waiting.extend(replicas.begin_role(self.log.log_end_offset()));
+        }
+        match transition {
+            Transition::None | Transition::Elected => {}
+            Transition::LeftIsr => completions.wake = Wake::Consumers,
+            Transition::NotLeading => {
+                completions.trimming.extend(replicas.take_all_trimming());
+                completions.wake = Wake::All;
+            }
+        }
+    }
+
+    /// Applies an event that ends no request: a pause, a handover or the seal.
+    pub(crate) fn set_flag(&self, event: RoleEvent) {
+        self.apply(&mut self.replicas.lock(), event, &mut Completions::default());
+    }
+
+    /// Retires the partition after it was reassigned to other brokers. Its waiting requests have already been
+    /// redirected to the new leader.
+    pub(crate) fn mark_reassigned(self: &Arc<Self>, now: Now) {
+        self.remove(now, RoleEvent::Reassign);
+    }
+
+    /// Retires the partition after its topic was deleted: rejects further appends, and wakes all waiting requests.
+    pub(crate) fn retire(self: &Arc<Self>, now: Now) {
+        self.remove(now, RoleEvent::Delete);
+    }
+
+    fn remove(self: &Arc<Self>, now: Now, event: RoleEvent) {
+        let mut completions = Completions::default();
+        self.apply(&mut self.replicas.lock(), event, &mut completions);
+        // An append in progress finishes before the log is removed.
+        drop(self.appends.appending.lock());
+        for Trimming { done, .. } in completions.trimming {
+            done(Err(ErrorCode::UnknownTopicOrPartition));
+        }
+        for Committing { done, .. } in completions.waiting {
+            done(now, Err(AppendError::Log(LogError::Closed)));
+        }
+        self.wake_all(now);
+        self.drain();
+    }
+
     pub(super) fn state_in<'a>(&self, image: &'a MetadataImage) -> Option<&'a Arc<PartitionImage>> {
         image.topic_by_id(self.topic_id)?.partition(self.index)
     }
 
     /// Only the first attempt waits, and not for an offloaded write: a slow disk has many of those.
     fn role_change_wait(&self) -> Duration {
-        let is_slow =
-            self.is_role_change_postponed.load(Ordering::Acquire) || self.appends.backlog.lock().is_delegated;
+        let is_slow = self.role().is_postponed || self.appends.backlog.lock().is_delegated;
         if is_slow { Duration::ZERO } else { ROLE_CHANGE_WAIT }
     }
 
@@ -124,56 +169,60 @@ impl Partition {
         guard.ok_or(RoleChangeError::Postponed)
     }
 
-    /// Stops leading if the leader epoch has ended, without waiting for the write in flight.
-    fn resign_if_deposed(&self, completions: &mut Completions) {
-        let image = self.services.metadata.image();
-        let mut replicas = self.replicas.lock();
-        let has_ended = self.state_in(&image).is_some_and(|state| self.leader_epoch() < state.leader_epoch);
-        if has_ended && replicas.leader().is_some() {
-            self.lifecycle.set_leading(false);
-            completions.waiting = replicas.begin(Role::None, self.log.log_end_offset());
-            completions.trimming = replicas.take_all_trimming();
-            completions.wake = Wake::All;
-        }
-    }
-
-    fn change_role(
+    fn follow_image(
         &self,
         now: Now,
-        state: &PartitionImage,
-        leader_context: &LeaderContext<'_>,
+        leader_context_in: impl FnOnce(&MetadataImage) -> LeaderContext<'_>,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
-        let (node, image) = (self.services.node_id, leader_context.image);
-        self.is_replicated.store(state.replicas.len() > 1, Ordering::Release);
-        if self.leaves_isr(leader_context.is_registered && state.isr.contains(&node)) {
-            completions.wake = Wake::Consumers;
+        let image = self.services.metadata.image();
+        let Some(state) = self.state_in(&image).filter(|_| !self.role().is_removed()) else { return Ok(()) };
+        self.log.set_remote_bounds(remote_bounds(&image, self.key()), image.applied_index());
+        let (leader_context, epoch) = (leader_context_in(&image), state.leader_epoch);
+        let duty = self.duty_in(state, leader_context.is_registered);
+        let is_in_sync = leader_context.is_registered && state.isr.contains(&self.services.node_id);
+        let mut replicas = self.replicas.lock();
+        self.apply(
+            &mut replicas,
+            RoleEvent::Assign { is_replicated: 1 < state.replicas.len(), is_in_sync },
+            completions,
+        );
+        let plan = replicas.role.plan(epoch, duty);
+        drop(replicas);
+        let event = match duty {
+            Duty::Lead => None,
+            Duty::Follow { leader, may_truncate } => Some(RoleEvent::Follow { epoch, leader, may_truncate }),
+            Duty::Wait => Some(RoleEvent::Wait(epoch)),
+        };
+        // An update does not take the append lock, so that a slow write cannot delay the metadata.
+        match (plan, event) {
+            (Plan::Ignore, _) => {}
+            (Plan::Update, None) => completions.deferred = self.update_leader(now, state, &leader_context),
+            (Plan::Update, Some(event)) => self.apply(&mut self.replicas.lock(), event, completions),
+            (Plan::Change, None) => self.lead(now, state, &leader_context, completions)?,
+            (Plan::Change, Some(event)) => self.step_back(now, &image, event, completions)?,
         }
-        match state.leader {
-            Some(leader) if leader == node && leader_context.is_registered => {
-                self.lead(now, state, leader_context, completions)
-            }
-            // An earlier incarnation was elected. The cluster decides at registration whether this one still has its
-            // records. Until then it must write nothing in that epoch, not even the epoch's start offset.
-            Some(leader) if leader == node => {
-                self.follow(now, image, None, state.leader_epoch, false, completions)
-            }
-            leader => {
-                // While the replica is in the ISR or ELR, the cluster relies on it: this process has not reported any
-                // loss yet.
-                let is_counted_on = state.isr.contains(&node) || state.elr.contains(&node);
-                let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
-                // This also covers a restart during an initial sync.
-                let is_initial_sync = !is_counted_on && is_empty || state.is_copying(node);
-                self.initial_sync.begin_if(is_initial_sync);
-                let may_truncate = leader_context.is_registered && !is_counted_on;
-                self.follow(now, image, leader, state.leader_epoch, may_truncate, completions)
-            }
-        }
+        Ok(())
     }
 
-    /// Becomes the leader, or applies an ISR change as leader. The epoch is persisted before any record is appended in
-    /// it.
+    /// Also begins an initial sync if the duty requires one.
+    fn duty_in(&self, state: &PartitionImage, is_registered: bool) -> Duty {
+        let node = self.services.node_id;
+        if state.leader == Some(node) {
+            // If an earlier incarnation was elected, the cluster decides at registration whether this one still has its
+            // records. Until then it must write nothing in that epoch, not even the epoch's start offset.
+            return if is_registered { Duty::Lead } else { Duty::Wait };
+        }
+        // While the replica is in the ISR or ELR, the cluster relies on it: this process has not reported any loss yet.
+        let is_counted_on = state.isr.contains(&node) || state.elr.contains(&node);
+        let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
+        // This also covers a restart during an initial sync.
+        self.initial_sync.begin_if(!is_counted_on && is_empty || state.is_copying(node));
+        let may_truncate = is_registered && !is_counted_on;
+        state.leader.map_or(Duty::Wait, |leader| Duty::Follow { leader, may_truncate })
+    }
+
+    /// Becomes the leader. The epoch is persisted before any record is appended in it.
     fn lead(
         &self,
         now: Now,
@@ -181,23 +230,9 @@ impl Partition {
         leader_context: &LeaderContext<'_>,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
-        let term = LeaderPartitionState {
-            replicas: state.replicas.to_vec(),
-            isr: state.isr.to_vec(),
-            elr: state.elr.to_vec(),
-            in_initial_sync: state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect(),
-            is_recovering: state.is_recovering,
-            leader_epoch: state.leader_epoch,
-            partition_epoch: state.partition_epoch,
-        };
-        // An append that is blocked on a slow disk must not delay the metadata.
-        if let Some(deferred) = self.update_leader_state(now, &term, leader_context) {
-            completions.deferred = deferred;
-            return Ok(());
-        }
         let appending = self.lock_for_role_change(&self.appends.appending)?;
         completions.drains = true;
-        if state.leader_epoch < self.leader_epoch() || self.lifecycle.is_removed() {
+        if self.role().is_removed() {
             return Ok(());
         }
         // Nothing would repeat the first role change, which opens the partition.
@@ -207,10 +242,16 @@ impl Partition {
             return Err(RoleChangeError::Postponed);
         }
         self.apply_mirror_reset(now, leader_context.image)?;
-        if self.begin_adoption_if_behind(leader_context.image, state.leader_epoch) {
+        if self.must_adopt(leader_context.image) {
             drop(appending);
-            return self.follow(now, leader_context.image, None, state.leader_epoch, false, completions);
+            return self.step_back(
+                now,
+                leader_context.image,
+                RoleEvent::Adopt(state.leader_epoch),
+                completions,
+            );
         }
+        self.request_idle_producers();
         let head = leader_context.image.remote_head(self.key());
         self.log.guard_gaps(Offset(head.map_or(0, |head| head.start_offset)));
         self.log.begin_epoch(state.leader_epoch)?;
@@ -225,7 +266,7 @@ impl Partition {
         let mut leader = Leader::new(
             now.monotonic,
             self.services.node_id,
-            &term,
+            &term_of(state),
             leader_context,
             end,
             self.high_watermark(),
@@ -238,10 +279,10 @@ impl Partition {
             high_watermark: configured.high_watermark.or(appended.high_watermark),
             propose: configured.propose,
         };
+        let is_mirror = self.read_only_mirror(leader_context.image).is_some();
         let mut replicas = self.replicas.lock();
-        completions.waiting = replicas.begin(Role::Leader(Box::new(leader)), end);
-        self.leader_epoch.store(state.leader_epoch.get(), Ordering::Release);
-        self.lifecycle.set_leading(true);
+        self.apply(&mut replicas, RoleEvent::Lead { leader: Box::new(leader), is_mirror }, completions);
+        let effects = if replicas.leads_in(state.leader_epoch) { effects } else { Effects::default() };
         completions.deferred = self.follow_up(&mut replicas, effects);
         drop(replicas);
         // The controller task repeats this after a failure.
@@ -264,64 +305,48 @@ impl Partition {
         }
     }
 
-    /// Applies a change within the current leader epoch. Returns `None` unless this broker leads in that epoch.
-    fn update_leader_state(
+    /// Applies a change within the current leader epoch.
+    fn update_leader(
         &self,
         now: Now,
-        term: &LeaderPartitionState,
+        state: &PartitionImage,
         leader_context: &LeaderContext<'_>,
-    ) -> Option<Deferred> {
-        let mut replicas = self.replicas.lock();
-        let leader = replicas.leader().filter(|leader| leader.leader_epoch() == term.leader_epoch)?;
-        let changed = leader.on_partition_change(now.monotonic, term);
+    ) -> Deferred {
+        let (term, mut replicas) = (term_of(state), self.replicas.lock());
+        let Some(leader) = replicas.leader() else { return Deferred::default() };
+        let changed = leader.on_partition_change(now.monotonic, &term);
         let entered = leader.on_membership_change(now.monotonic, leader_context);
         let configured = leader.configure(now.monotonic, leader_context.settings);
         let high_watermark = configured.high_watermark.or(entered.high_watermark).or(changed.high_watermark);
         let effects = Effects { high_watermark, propose: changed.propose.or(configured.propose) };
-        Some(self.follow_up(&mut replicas, effects))
+        self.follow_up(&mut replicas, effects)
     }
 
-    /// Becomes a follower of `leader`, or of no broker, and fails the requests that waited for this broker as leader.
-    fn follow(
+    /// Takes any role but the leader's.
+    fn step_back(
         &self,
         now: Now,
         image: &MetadataImage,
-        leader: Option<NodeId>,
-        leader_epoch: LeaderEpoch,
-        may_truncate: bool,
+        event: RoleEvent,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
-        if self.already_follows(leader, leader_epoch, may_truncate) {
-            return Ok(());
-        }
         let _appending = self.lock_for_role_change(&self.appends.appending)?;
         completions.drains = true;
-        if leader_epoch < self.leader_epoch() {
-            return Ok(());
-        }
         self.apply_mirror_reset(now, image)?;
         self.await_unsynced_records(completions);
-        self.may_truncate.store(may_truncate, Ordering::Release);
-        let mut replicas = self.replicas.lock();
-        if replicas.follows(leader, leader_epoch) {
-            return Ok(());
-        }
-        self.lifecycle.set_leading(false);
-        self.leader_epoch.store(leader_epoch.get(), Ordering::Release);
-        let role = leader.map_or(Role::None, |leader| Role::Follower { leader, leader_epoch });
-        completions.waiting = replicas.begin(role, self.log.log_end_offset());
-        completions.trimming = replicas.take_all_trimming();
-        completions.wake = Wake::All;
+        self.apply(&mut self.replicas.lock(), event, completions);
         Ok(())
     }
+}
 
-    /// Returns whether the role is unchanged. This avoids the append lock, so that a replicated write cannot delay the
-    /// metadata.
-    fn already_follows(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_truncate: bool) -> bool {
-        let is_unchanged = self.replicas.lock().follows(leader, leader_epoch);
-        if is_unchanged {
-            self.may_truncate.store(may_truncate, Ordering::Release);
-        }
-        is_unchanged
+fn term_of(state: &PartitionImage) -> LeaderPartitionState {
+    LeaderPartitionState {
+        replicas: state.replicas.to_vec(),
+        isr: state.isr.to_vec(),
+        elr: state.elr.to_vec(),
+        in_initial_sync: state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect(),
+        is_recovering: state.is_recovering,
+        leader_epoch: state.leader_epoch,
+        partition_epoch: state.partition_epoch,
     }
 }

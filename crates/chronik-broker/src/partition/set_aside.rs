@@ -80,6 +80,6 @@ impl Partition {
 
     /// Whether this replica has fetched or adopted all records that it can get back.
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.is_in_sync.load(Ordering::Acquire) && self.adopts_in().is_none()
+        self.role().is_in_sync && self.adopts_in().is_none()
     }
 }

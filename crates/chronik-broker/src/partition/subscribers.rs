@@ -1,20 +1,19 @@
 //! Notifies fetches of changes to their partitions (ADR 43).
 //!
-//! A fetch session, or a parked fetch without a session, has one [`Subscriber`] and one [`Subscription`] per partition.
+//! A fetch session, or a parked fetch without a session, has one [`Subscriber`] and one `Subscription` per partition.
 //! A change adds the partition to the subscriber's set of changed partitions, and may wake its parked fetch. A fetch
 //! subscribes before its last read, and a partition changes before it notifies, so no change is missed.
 //!
 //! A partition's list of subscribers is locked before a subscriber. Watchers are woken with no lock held.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 
 use chronik_types::{MonotonicMs, NodeId, Now};
-use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::{Isolation, Partition};
+use crate::sync::Mutex;
 
 /// A parked fetch.
 pub(crate) trait Watcher: Send + Sync {
@@ -22,6 +21,16 @@ pub(crate) trait Watcher: Send + Sync {
     fn arrived(&self, bytes: u64) -> bool;
     /// Wakes the watcher.
     fn wake(self: Arc<Self>, now: Now);
+}
+
+/// A consumer's `isolation.level`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Isolation {
+    /// All records below the high watermark.
+    #[default]
+    ReadUncommitted,
+    /// The records below the last stable offset.
+    ReadCommitted,
 }
 
 /// The client of a fetch.
@@ -40,6 +49,23 @@ pub(super) enum Change {
     Appended(u64),
     /// The high watermark advanced by `bytes`, and the last stable offset by `stable_bytes`.
     Committed { bytes: u64, stable_bytes: u64 },
+}
+
+impl Change {
+    /// Returns the bytes that this adds toward a reader's `min_bytes`, or `None` if the reader cannot see it.
+    fn readable_bytes(self, reader: Reader, has_readers: impl Fn(NodeId) -> bool) -> Option<u64> {
+        match (self, reader) {
+            (Self::Appended(_), Reader::Consumer(_)) => None,
+            (Self::Appended(bytes), Reader::Follower(_))
+            | (Self::Committed { bytes, .. }, Reader::Consumer(Isolation::ReadUncommitted)) => Some(bytes),
+            (Self::Committed { stable_bytes, .. }, Reader::Consumer(Isolation::ReadCommitted)) => {
+                Some(stable_bytes)
+            }
+            (Self::Committed { bytes, .. }, Reader::Follower(node)) => {
+                Some(if has_readers(node) { bytes } else { 0 })
+            }
+        }
+    }
 }
 
 /// The number by which a subscriber identifies one of its partitions.
@@ -81,7 +107,7 @@ impl Subscriber {
         (state.fetched_at, state.reader) = (now, reader);
     }
 
-    /// Returns the partitions that changed since the last call. The caller must [`Subscription::renew`] them.
+    /// Returns the partitions that changed since the last call. The caller must renew their subscriptions.
     pub(crate) fn take_changed(&self) -> BTreeSet<Slot> {
         let mut state = self.state.lock();
         state.must_read = false;
@@ -105,7 +131,7 @@ impl Subscriber {
     }
 
     /// If the client is a follower, returns its id and the time of its last request.
-    fn follower_fetch(&self) -> Option<(NodeId, MonotonicMs)> {
+    pub(super) fn follower_fetch(&self) -> Option<(NodeId, MonotonicMs)> {
         let state = self.state.lock();
         match state.reader {
             Reader::Follower(node) => Some((node, state.fetched_at)),
@@ -119,69 +145,26 @@ impl Subscriber {
 pub(super) struct Subscribers(Mutex<BTreeMap<(u64, Slot), Arc<Subscriber>>>);
 
 impl Subscribers {
-    /// Makes each subscriber's next response visit the partition, without ending its wait.
-    pub(super) fn mark_changed(&self) {
-        for ((_, slot), subscriber) in &*self.0.lock() {
-            subscriber.state.lock().changed.insert(*slot);
-        }
+    pub(super) fn insert(&self, subscriber: &Arc<Subscriber>, slot: Slot) {
+        self.0.lock().entry((subscriber.id, slot)).or_insert_with(|| Arc::clone(subscriber));
     }
 
-    /// Returns each subscribed follower with the time of its last request.
-    pub(super) fn follower_fetches(&self) -> SmallVec<[(NodeId, MonotonicMs); 4]> {
-        self.0.lock().values().filter_map(|subscriber| subscriber.follower_fetch()).collect()
-    }
-}
-
-/// Connects a subscriber to a partition until it is dropped.
-pub(crate) struct Subscription {
-    /// Weak, so that an abandoned session does not keep a deleted partition in memory.
-    partition: Weak<Partition>,
-    subscriber: Arc<Subscriber>,
-    slot: Slot,
-}
-
-impl Subscription {
-    pub(crate) fn new(partition: &Arc<Partition>, subscriber: &Arc<Subscriber>, slot: Slot) -> Self {
-        let subscription =
-            Self { partition: Arc::downgrade(partition), subscriber: Arc::clone(subscriber), slot };
-        subscription.renew();
-        subscription
+    pub(super) fn remove(&self, subscriber: &Subscriber, slot: Slot) {
+        self.0.lock().remove(&(subscriber.id, slot));
     }
 
-    /// Returns whether this is a subscription to `partition`, and not to an earlier one with the same name.
-    pub(crate) fn is_to(&self, partition: &Arc<Partition>) -> bool {
-        std::ptr::eq(self.partition.as_ptr(), Arc::as_ptr(partition))
+    #[cfg(test)]
+    pub(super) fn count(&self) -> usize {
+        self.0.lock().len()
     }
 
-    /// Resumes the notifications, which a partition suspends for a client that has stopped fetching. Returns the
-    /// partition if it still exists.
-    pub(crate) fn renew(&self) -> Option<Arc<Partition>> {
-        let partition = self.partition.upgrade()?;
-        let key = (self.subscriber.id, self.slot);
-        partition.subscribers.0.lock().entry(key).or_insert_with(|| Arc::clone(&self.subscriber));
-        Some(partition)
-    }
-}
-
-impl Drop for Subscription {
-    fn drop(&mut self) {
-        let Some(partition) = self.partition.upgrade() else { return };
-        if let Some((node, fetched_at)) = self.subscriber.follower_fetch()
-            && let Some(leader) = partition.replicas.lock().leader()
-        {
-            leader.on_idle_fetch(fetched_at, node);
-        }
-        partition.subscribers.0.lock().remove(&(self.subscriber.id, self.slot));
-    }
-}
-
-impl Partition {
-    /// Notifies the subscribers, and completes the parked fetches that now have enough data. Call it with no lock held.
-    pub(super) fn notify(&self, now: Now, change: Change) {
+    /// Records a change, and wakes the parked fetches that now have enough data. `has_readers` says whether consumers
+    /// fetch from a follower.
+    pub(super) fn notify(&self, now: Now, change: Change, has_readers: impl Fn(NodeId) -> bool) {
         let mut ready = SmallVec::<[Arc<dyn Watcher>; 4]>::new();
-        self.subscribers.0.lock().retain(|(_, slot), subscriber| {
+        self.0.lock().retain(|(_, slot), subscriber| {
             let mut state = subscriber.state.lock();
-            let Some(bytes) = self.readable_bytes(now, change, state.reader) else { return true };
+            let Some(bytes) = change.readable_bytes(state.reader, &has_readers) else { return true };
             let was_changed = !state.changed.insert(*slot);
             if 0 < bytes {
                 let woken = state.watchers.iter().filter(|(_, watcher)| watcher.arrived(bytes));
@@ -199,40 +182,15 @@ impl Partition {
         }
     }
 
-    /// Returns the bytes that a change adds toward a reader's `min_bytes`, or `None` if the reader cannot see it.
-    fn readable_bytes(&self, now: Now, change: Change, reader: Reader) -> Option<u64> {
-        match (change, reader) {
-            (Change::Appended(_), Reader::Consumer(_)) => None,
-            (Change::Appended(bytes), Reader::Follower(_))
-            | (Change::Committed { bytes, .. }, Reader::Consumer(Isolation::ReadUncommitted)) => Some(bytes),
-            (Change::Committed { stable_bytes, .. }, Reader::Consumer(Isolation::ReadCommitted)) => {
-                Some(stable_bytes)
-            }
-            (Change::Committed { bytes, .. }, Reader::Follower(node)) => {
-                Some(if self.may_have_readers(now.monotonic, node) { bytes } else { 0 })
-            }
+    /// Makes each subscriber's next response visit the partition, without ending its wait.
+    pub(super) fn mark_changed(&self) {
+        for ((_, slot), subscriber) in &*self.0.lock() {
+            subscriber.state.lock().changed.insert(*slot);
         }
     }
 
-    /// Completes the parked fetches of consumers, regardless of the bytes available.
-    pub(super) fn wake_consumers(&self, now: Now) {
-        self.notify(now, Change::Committed { bytes: u64::MAX, stable_bytes: u64::MAX });
-    }
-
-    /// Completes the parked fetches of followers, regardless of the bytes available.
-    pub(super) fn wake_followers(&self, now: Now) {
-        self.notify(now, Change::Appended(u64::MAX));
-    }
-
-    /// Completes all parked fetches.
-    pub(super) fn wake_all(&self, now: Now) {
-        self.wake_consumers(now);
-        self.wake_followers(now);
-    }
-
-    /// The number of subscribers that a change notifies.
-    #[cfg(test)]
-    pub(crate) fn subscriber_count(&self) -> usize {
-        self.subscribers.0.lock().len()
+    /// Returns each subscribed follower with the time of its last request.
+    pub(super) fn follower_fetches(&self) -> SmallVec<[(NodeId, MonotonicMs); 4]> {
+        self.0.lock().values().filter_map(|subscriber| subscriber.follower_fetch()).collect()
     }
 }

@@ -10,7 +10,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, Offset};
 use super::Registry;
 use super::follower::LOG_START;
 use super::topic::PARTITION;
-use crate::partition::{Isolation, Partition};
+use crate::partition::{Isolation, Partition, Proof};
 use crate::partition_reader::PartitionReader;
 
 /// The size of a response, unless its first batch is larger. It is replayed in one step.
@@ -36,8 +36,11 @@ impl Registry {
         // Until this incarnation is registered, the elected leader is an earlier one.
         self.cluster.registered_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = self.partitions.partition_by_id(request.topic_id, PARTITION.get())?;
-        let check_leader =
-            || partition.check_leader_epoch(request.current_leader_epoch).and(partition.check_role());
+        let check_leader = || {
+            partition
+                .check_leader_epoch(request.current_leader_epoch)
+                .and(partition.check_leader(Proof::None))
+        };
         check_leader()?;
         if !partition.is_settled() {
             return Err(ErrorCode::OffsetNotAvailable);

@@ -18,7 +18,7 @@ use super::topic::{PARTITION, TopicOwner};
 use super::{Registry, RegistryCaller, Unavailable, WAIT_MS_MAX};
 use crate::audit::{Logger, sanitize};
 use crate::cluster::callback;
-use crate::partition::Partition;
+use crate::partition::{Partition, Proof};
 
 /// The logged length of a principal.
 const PRINCIPAL_CHARS_MAX: usize = 249;
@@ -80,8 +80,10 @@ impl Registry {
         };
         let (leadership, offset) = end.filter(is_leading).ok_or_else(|| failed("is changing"))?;
         let partition = self.partitions.partition_by_id(leadership.topic_id, PARTITION.get());
-        let partition =
-            partition.ok().filter(|it| it.check_leader().is_ok()).ok_or_else(|| failed("is changing"))?;
+        let partition = partition
+            .ok()
+            .filter(|it| it.check_leader(Proof::Lease).is_ok())
+            .ok_or_else(|| failed("is changing"))?;
         if partition.has_enough_in_sync() == Some(false) {
             return Err(failed(
                 "has fewer in-sync replicas than min.insync.replicas; start the other replicas",

@@ -70,7 +70,7 @@ impl Remote {
         let has_start = head.is_tiered || log.log_start_offset().get() <= head.start_offset;
         match first.filter(|first| *first < end) {
             None if has_start => None,
-            _ if partition.check_role().is_err() => Some(("has changed its leader", true)),
+            _ if !partition.role().is_leading() => Some(("has changed its leader", true)),
             Some(_) if settings.is_copy_disabled => Some(("has remote.log.copy.disable=true", true)),
             Some(first) if log.first_unstable_offset().is_some_and(|open| open <= first) => {
                 Some(("has an open transaction", false))

@@ -11,7 +11,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Offset, TimestampMs};
 use futures_util::future::{Either, select};
 
 use super::Remote;
-use crate::partition::Partition;
+use crate::partition::{Partition, Proof};
 
 /// The maximum number of lookups that wait for the bucket. More of them get a retriable error.
 const LOOKUPS_MAX: usize = 20_000;
@@ -111,7 +111,7 @@ impl Remote {
                         .cluster
                         .sleep_ms(LEADER_CHECK_MS.min(deadline.since_ms(remote.now().monotonic)))
                         .await;
-                    partition.check_role()?;
+                    partition.check_leader(Proof::None)?;
                     partition.check_leader_epoch(epoch.get()).map_err(|_| ErrorCode::NotLeaderOrFollower)?;
                 }
                 Err(ErrorCode::RequestTimedOut)

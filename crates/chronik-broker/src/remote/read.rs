@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::Remote;
 use crate::clock::SharedClock;
-use crate::partition::{Partition, Watcher};
+use crate::partition::{Partition, Proof, Watcher};
 use crate::reply::{RecordLease, RecordMemory};
 
 /// The size of a read if the memory for responses does not allow the requested one.
@@ -106,7 +106,7 @@ impl Remote {
         if offset.get() < head.start_offset {
             return Err(ErrorCode::OffsetOutOfRange);
         } else if head.end_offset() <= offset.get() {
-            partition.check_leader()?;
+            partition.check_leader(Proof::Lease)?;
             let is_rolled_back = image.remote_state().is_some_and(|state| state.is_rolled_back);
             let cause = "the metadata was recovered, and does not list these records yet";
             return if is_rolled_back { Err(failed(&cause)) } else { Ok(EvictedRead::Gap(local_start)) };

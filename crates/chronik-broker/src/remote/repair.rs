@@ -120,7 +120,7 @@ impl Remote {
         let mut head = RemoteHead::clone(&self.head(key));
         let settings = self.settings(&self.cluster.metadata.image(), &partition.topic);
         let remedies = remedies(&head, &settings);
-        if !head.is_tiered && partition.check_role().is_ok() {
+        if !head.is_tiered && partition.role().is_leading() {
             // These records are deleted, although the head does not show that yet.
             head.start_offset = head.start_offset.max(partition.log().log_start_offset().get());
         }
@@ -170,7 +170,7 @@ impl Remote {
             log.topic_partition(),
             audit.lost.len(),
         );
-        let has_log = partition.check_role().is_ok() && !partition.has_led_with_holes();
+        let has_log = partition.role().is_leading() && !partition.has_led_with_holes();
         // A part of a compacted log may have lost the tombstones of values in earlier objects.
         let is_compacted =
             log.config().cleanup_policy.compact || log.cleaned_up_to().is_some() && !head.is_tiered;

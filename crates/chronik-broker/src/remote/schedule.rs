@@ -18,7 +18,7 @@ use super::retention::{StartChange, plan_start};
 use super::schemas::is_uploaded_first;
 use super::{Failure, Remote, RemoteStats};
 use crate::config::{RemoteSettings, TABLE_MODE};
-use crate::partition::{Check, Partition};
+use crate::partition::{Check, Partition, Proof};
 
 /// The range of the time between two rounds of visits. Short intervals in the settings shorten it.
 const TICK_MS: (u64, u64) = (20, 500);
@@ -326,7 +326,7 @@ impl Visit<'_> {
         {
             self.start(Work::Producers, Remote::load_idle_producers);
         }
-        let epoch = self.partition.check_role().ok().map(|()| self.partition.leader_epoch());
+        let epoch = self.partition.check_leader(Proof::None).ok();
         let is_elected = std::mem::replace(&mut self.tracked.leader_epoch, epoch) != epoch;
         if is_elected {
             (self.tracked.pending, self.tracked.position) = (None, Position::default());

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use super::{CHECKS_MAX, Failure, REPAIRS_MAX, Remote};
 use crate::budget::Budget;
 use crate::config::UPLOAD_FIRST;
-use crate::partition::Partition;
+use crate::partition::{Partition, Proof};
 use crate::peer::requests::SerialChannel;
 
 /// The topic of Confluent's registry and of Karapace.
@@ -136,7 +136,7 @@ impl Remote {
             };
             let Err(cause) = check_uploaded(&image(), &ends) else { break };
             let now = self.now().monotonic;
-            if WAIT_MS_MAX <= now.since_ms(began) || partition.check_role().is_err() {
+            if WAIT_MS_MAX <= now.since_ms(began) || !partition.role().is_leading() {
                 return Err(cause.into());
             } else if report_at <= now {
                 report_at = now.plus_ms(REPORT_MS);
@@ -185,7 +185,10 @@ impl Remote {
         let (leader, current_leader_epoch) = (state.leader?, state.leader_epoch.get());
         if leader == self.cluster.node_id() {
             let partition = self.partitions.partition_of(topic, index).ok()?;
-            partition.check_leader_epoch(current_leader_epoch).and(partition.check_leader()).ok()?;
+            partition
+                .check_leader_epoch(current_leader_epoch)
+                .and(partition.check_leader(Proof::Lease))
+                .ok()?;
             return partition.is_settled().then(|| partition.high_watermark().get());
         }
         let wanted =

@@ -209,8 +209,8 @@ impl<'a> Upload<'a> {
 
     /// Fails if the commit would be rejected. A deposed leader's log may also have changed during a read.
     fn check_leader(&self) -> Result<(), Failure> {
-        let is_leader = self.partition.check_role().is_ok() && self.partition.leader_epoch() == self.epoch
-            || self.partition.adopts_in() == Some(self.epoch);
+        let is_leader =
+            self.partition.role().leads_in(self.epoch) || self.partition.adopts_in() == Some(self.epoch);
         let generation = self.remote.writable_generation(&self.remote.cluster.metadata.image());
         (is_leader && generation == Some(self.generation))
             .then_some(())

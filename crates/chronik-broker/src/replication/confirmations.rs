@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{ANY_REPLICA_READER, Key, bounds};
 use crate::cluster::Cluster;
-use crate::partition::Partition;
+use crate::partition::{Partition, Proof};
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, Queues};
 
@@ -27,7 +27,7 @@ pub(crate) struct ConfirmedEpochs(BTreeMap<Key, LeaderEpoch>);
 impl ConfirmedEpochs {
     /// Like [`Partition::check_leader`], but a confirmation replaces the lease.
     pub(crate) fn check_leader(&self, partition: &Partition) -> Result<(), ErrorCode> {
-        if self.includes(partition) { partition.check_role() } else { partition.check_leader() }
+        partition.check_leader(if self.includes(partition) { Proof::None } else { Proof::Lease }).map(drop)
     }
 
     /// Whether the partition's current epoch is confirmed.

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use super::dead_letters::{DEAD_LETTERS_MAX, DeadLetterError};
 use super::{Shares, add, read};
-use crate::partition::{Partition, Watcher};
+use crate::partition::{Partition, Proof, Watcher};
 use crate::timers::{Expire, TimerKey};
 
 /// How long an unused share partition is kept, and how often one that is used but writes nothing is verified.
@@ -171,12 +171,9 @@ impl ShareLeader {
 
     /// Fails if the share partition is retired, or must be because its leader epoch has ended.
     pub(crate) fn retire_if_deposed(self: &Arc<Self>, now: Now) -> Result<(), ErrorCode> {
-        let is_same_epoch = self.partition.leader_epoch() == self.leader_epoch;
-        let role = self.partition.check_role().and(if is_same_epoch {
-            Ok(())
-        } else {
-            Err(ErrorCode::NotLeaderOrFollower)
-        });
+        let is_same =
+            |epoch| if epoch == self.leader_epoch { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) };
+        let role = self.partition.check_leader(Proof::None).and_then(is_same);
         let retired = self.state.lock().retired;
         retired.map_or(role, Err).inspect_err(|error| self.retire(now, *error))
     }

@@ -24,6 +24,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::controller::Controller;
 use crate::groups::share_settings::{ShareSettings, share_settings};
+use crate::partition::Proof;
 use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
@@ -119,10 +120,10 @@ impl Shares {
         let led = self
             .partitions
             .partition_by_id(id.topic_id, id.index)
-            .and_then(|partition| partition.check_leader());
+            .and_then(|partition| partition.check_leader(Proof::Lease));
         let leader = self.leaders.read().get(id).cloned();
         let leader = leader.filter(|leader| leader.retire_if_deposed(now).is_ok());
-        led.map(|()| leader)
+        led.map(|_| leader)
     }
 
     /// Returns a share partition for a fetch of `member`, and starts loading it if necessary.

@@ -48,7 +48,7 @@ fn replicate(fixture: &Fixture, offset: i64, high_watermark: i64) {
 
 fn commit(fixture: &Fixture, offset: i64) {
     let pending = produce(fixture, "shared", 0);
-    if fixture.partition("shared", 0).is_replicated() {
+    if fixture.partition("shared", 0).role().is_replicated {
         replica_fetch(fixture, 2, offset + 1, 0);
         replica_fetch(fixture, 3, offset + 1, 0);
     }

@@ -358,10 +358,10 @@ fn elected_follower_leads_once_its_fetched_records_are_synced() {
     let (fixture, _leader) = syncing_records(0);
     let partition = fixture.partition("topic-20", 0);
     apply(&fixture, vec![SetPartitionLeader::new(BUSY, PartitionIndex(0), Some(NodeId(1))).into()]);
-    assert!(partition.check_role().is_err());
+    assert!(!partition.role().is_leading());
     fixture.run(Task::Sync);
     fixture.run(Task::Apply);
-    assert!(partition.check_role().is_ok());
+    assert!(partition.role().is_leading());
 }
 
 #[test]

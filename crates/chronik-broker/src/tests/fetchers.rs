@@ -214,7 +214,7 @@ fn a_partition_that_failed_to_open_is_not_retried_once_it_is_deleted_or_led_here
     elect_leader(&fixture, 1);
     fixture.disk.set_capacity_bytes(None);
     advance_seconds(&fixture, 60);
-    assert!(fixture.partition("shared", 0).check_role().is_ok());
+    assert!(fixture.partition("shared", 0).role().is_leading());
     assert!(peers.fetches().is_empty(), "{:?}", peers.fetches());
 
     let (fixture, peers) = follower_of_empty(true);

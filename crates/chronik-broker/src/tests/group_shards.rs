@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_config::Settings;
@@ -14,7 +13,8 @@ use chronik_protocol::messages::{
     HeartbeatRequest, JoinGroupResponse, ListGroupsRequest, ListGroupsResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_types::{ErrorCode, LogIndex, NodeId, PartitionIndex};
+use chronik_replication::RoleEvent;
+use chronik_types::{ErrorCode, LeaderEpoch, LogIndex, NodeId, PartitionIndex};
 
 use super::groups::{
     DELAY_MS, commit, committed, committed_or_error, coordinating, find_coordinator, heartbeat, join,
@@ -166,10 +166,7 @@ fn a_shard_is_not_loaded_before_its_partition_is_in_the_new_epoch() {
         ahead = ahead.apply(index, ahead.applied_term(), &batch).unwrap().image;
     }
     // Looking up a partition normally applies the newest image to it. Simulate a disk error that prevents this.
-    fixture
-        .partition(OFFSETS_TOPIC, group_partition().get())
-        .role_change_failed
-        .store(true, Ordering::Release);
+    fixture.partition(OFFSETS_TOPIC, group_partition().get()).set_flag(RoleEvent::Fail(LeaderEpoch::NONE));
     *fixture.metadata.unannounced_image.lock() = Some(Arc::new(ahead));
     let busy = Err(ErrorCode::CoordinatorLoadInProgress);
     assert_eq!(committed_or_error(&fixture, "g"), busy);

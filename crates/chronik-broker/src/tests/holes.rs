@@ -58,7 +58,7 @@ fn replicate(follower: &Fixture, leader: &Fixture) -> bool {
         leader.advance(100);
         leader.run(task);
     }
-    led.check_role().is_ok()
+    led.role().is_leading()
 }
 
 /// Replicates until the leadership has settled, and returns the leader and the follower.

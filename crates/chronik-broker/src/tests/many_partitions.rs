@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use super::leadership::{apply, batch, elect_leader, produce, three_brokers};
 use super::{Fixture, LOG_DIR, NODE, take_response};
 use crate::node::Task;
+use crate::partition::Proof;
 
 const MANY: TopicId = TopicId(500);
 const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -62,7 +63,9 @@ fn has_log(fixture: &Fixture, index: i32) -> bool {
 
 fn led_count(fixture: &Fixture) -> usize {
     let open = fixture.broker.partitions.open_partitions();
-    open.iter().filter(|partition| partition.topic_id == MANY && partition.check_leader().is_ok()).count()
+    open.iter()
+        .filter(|partition| partition.topic_id == MANY && partition.check_leader(Proof::Lease).is_ok())
+        .count()
 }
 
 /// Broker `node` fetches a partition from offset 0.

@@ -29,7 +29,7 @@ use super::leadership::{
 };
 use super::{Fixture, NODE, Pending, code, connection, take_response};
 use crate::clock::Clock as _;
-use crate::partition::Confirmation;
+use crate::partition::{Confirmation, Proof};
 use crate::{ControllerChannel, ForwardCallback, Reply};
 
 /// The time at which the initial lease ends.
@@ -305,7 +305,7 @@ fn a_partition_with_one_replica_is_served_without_a_lease() {
     fixture.advance(1);
     assert_eq!(metadata_leader(&fixture, "own"), leader);
     if leader.0 == NODE.get() {
-        assert_eq!(fixture.partition("own", 0).check_leader(), Ok(()));
+        assert!(fixture.partition("own", 0).check_leader(Proof::Lease).is_ok());
     }
 }
 

@@ -33,7 +33,7 @@ use super::leadership::{
 };
 use super::{Fixture, LOG_DIR, code, take_response, without_deadlock};
 use crate::config::BrokerConfig;
-use crate::partition::{Confirmation, LeaderResponse};
+use crate::partition::{Confirmation, LeaderResponse, Proof};
 use crate::partitions::Partitions;
 
 /// Broker 1 leads `shared-0`, which has replicas on brokers 1, 2 and 3. Broker 4 has no replicas.
@@ -182,7 +182,7 @@ fn a_removed_leader_hands_over_all_records_and_deletes_its_log() {
     assert_eq!((leader_and_replicas(&fixture), reassignments(&fixture)), ((Some(2), 1, vec![2, 3]), vec![]));
     assert_eq!(*late.lock(), Some(false), "the late record must go to the next leader");
     assert!(!has_log(&fixture));
-    assert_eq!(partition.check_leader(), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(partition.check_leader(Proof::Lease), Err(ErrorCode::NotLeaderOrFollower));
     let response: ProduceResponse = take_response(&produce(&fixture, 9), 9);
     let error = response.responses[0].partition_responses[0].error_code;
     assert_eq!(code(error), ErrorCode::NotLeaderOrFollower, "the client must refresh its metadata");

@@ -18,6 +18,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::{Fixture, by_name, code};
 use crate::config::{BrokerConfig, TOPIC_CONFIGS};
+use crate::partition::Proof;
 
 fn new_topic(name: &str, partition_count: i32, replication_factor: i16) -> CreatableTopic {
     CreatableTopic {
@@ -233,7 +234,7 @@ fn a_topic_is_deleted_in_every_version() {
         assert_eq!(results["missing"], ErrorCode::UnknownTopicOrPartition);
         assert_eq!(results["b"], ErrorCode::InvalidRequest);
         assert!(fixture.image().topic("a").is_none() && fixture.image().topic("b").is_some());
-        assert_eq!(earlier.check_leader(), Err(ErrorCode::UnknownTopicOrPartition));
+        assert_eq!(earlier.check_leader(Proof::Lease), Err(ErrorCode::UnknownTopicOrPartition));
         assert_eq!(
             fixture.broker.partitions.partition_by_name("a", 0).err(),
             Some(ErrorCode::UnknownTopicOrPartition)
@@ -344,7 +345,7 @@ fn create_partitions_keeps_existing_records_in_every_version() {
         let response = grow(&fixture, version, vec![grown_topic("a", count, None)]);
         assert_eq!((response.results[0].name.as_str(), response.results[0].error_code), ("a", 0));
         assert_eq!(fixture.image().topic("a").unwrap().next_partition(), PartitionIndex(count));
-        assert_eq!(fixture.partition("a", count - 1).check_leader(), Ok(()));
+        assert!(fixture.partition("a", count - 1).check_leader(Proof::Lease).is_ok());
     }
     assert_eq!(fixture.partition("a", 0).high_watermark().get(), 2);
 }

@@ -105,7 +105,7 @@ impl HangingTransactions {
         let mut overdue = Vec::new();
         for partition in self.partitions.take_scheduled(Check::Transactions) {
             // The source of a mirror ends its transactions.
-            if partition.check_role().is_err() || partition.is_mirror() {
+            if !partition.role().is_leading() || partition.is_mirror() {
                 continue;
             }
             let producers = partition.log().open_transactions();

@@ -18,7 +18,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, ProducerEpoch, 
 use parking_lot::Mutex;
 
 use crate::groups::Groups;
-use crate::partition::{MarkerDone, TransactionEnd};
+use crate::partition::{MarkerDone, Proof, TransactionEnd};
 use crate::partitions::Partitions;
 use crate::timers::{Expire, TimerKey};
 
@@ -100,7 +100,7 @@ impl MarkerReceiver {
             return;
         }
         let found = self.partitions.partition_by_name(topic, index);
-        match found.and_then(|found| found.check_leader().map(|()| found)) {
+        match found.and_then(|found| found.check_leader(Proof::Lease).map(|_| found)) {
             Ok(partition) => partition.end_transaction(now, only_in, end, done),
             Err(code) => done(now, code),
         }

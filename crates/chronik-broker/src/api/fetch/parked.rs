@@ -8,7 +8,7 @@ use chronik_types::{Now, Offset};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::fetch_session::FetchContext;
-use crate::partition::{Subscriber, Subscription, Watcher};
+use crate::partition::{Proof, Subscriber, Subscription, Watcher};
 use crate::waiting::Waiting;
 
 use super::read::read_all;
@@ -83,7 +83,7 @@ impl PendingFetch {
             watch.subscriptions.push(Subscription::new(partition, &watch.subscriber, slot));
             has_changed |= plan.limits.end_of(partition) != *seen
                 || plan.limits.check_role(partition).is_err()
-                || partition.may_be_deposed() && partition.check_serving().is_err();
+                || partition.may_be_deposed() && partition.check_leader(Proof::LeaseOrReplicas).is_err();
         }
         has_changed
     }

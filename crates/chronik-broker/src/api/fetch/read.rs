@@ -10,7 +10,7 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
 use crate::cluster::ControllerChannel;
 use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
-use crate::partition::{Isolation, PASS_HOLE, Partition, Reader};
+use crate::partition::{Isolation, PASS_HOLE, Partition, Proof, Reader};
 use crate::partition_reader::{PartitionReader, Records, readable_end};
 use crate::remote::{DownloadWaker, Remote};
 use crate::replication::ConfirmedEpochs;
@@ -82,10 +82,10 @@ impl FetchLimits {
 
     /// Fails if this broker's role does not allow it to serve this fetch.
     pub(super) fn check_role(&self, partition: &Partition) -> Result<(), ErrorCode> {
-        match partition.check_role() {
+        match partition.check_leader(Proof::None) {
             Err(ErrorCode::NotLeaderOrFollower) if self.any_replica => Ok(()),
             Err(ErrorCode::NotLeaderOrFollower) if self.rack == Rack::Own => partition.check_follower(),
-            checked => checked,
+            checked => checked.map(drop),
         }
     }
 
@@ -99,7 +99,7 @@ impl FetchLimits {
 
     /// Returns whether a consumer is reading from this broker as a follower, which knows less than the leader.
     fn reads_from_follower(&self, partition: &Partition) -> bool {
-        self.rack == Rack::Own && partition.check_role() == Err(ErrorCode::NotLeaderOrFollower)
+        self.rack == Rack::Own && partition.check_leader(Proof::None) == Err(ErrorCode::NotLeaderOrFollower)
     }
 
     /// Returns the follower from which the consumer should read `offset` instead of from this leader.
@@ -131,8 +131,7 @@ pub(crate) struct Replica {
 pub(crate) fn record_follower_fetch(now: Now, replica: Replica, target: &Target) {
     let Ok(partition) = &target.partition else { return };
     let fetch = &target.fetch;
-    let is_current = partition.check_role().is_ok()
-        && fetch.current_leader_epoch == partition.leader_epoch().get()
+    let is_current = partition.role().leads_in(LeaderEpoch(fetch.current_leader_epoch))
         && fetch.fetch_offset <= partition.log().log_end_offset().get()
         && matches!(divergence(partition, fetch, true), Ok(None));
     if is_current {
@@ -322,7 +321,7 @@ fn read_one(
     let has_records = read.as_ref().is_ok_and(|outcome| outcome.len_bytes > 0);
     // Committed records are always safe to return, but only the current leader can report that there are no more.
     if limits.is_client() && !has_records && partition.may_be_deposed() {
-        let is_served = partition.check_serving().is_ok();
+        let is_served = partition.check_leader(Proof::LeaseOrReplicas).is_ok();
         let resets_consumer =
             read.as_ref().map_or_else(|error| *error == ErrorCode::OffsetOutOfRange, Outcome::is_redirect);
         if !is_served || resets_consumer && !limits.confirmed.includes(partition) {
@@ -396,7 +395,7 @@ fn try_read(
         return Ok(outcome);
     }
     if outcome.is_redirect() {
-        partition.check_role()?;
+        partition.check_leader(Proof::None)?;
         partition.check_leader_epoch(fetch.current_leader_epoch)?;
         return Ok(outcome);
     }
@@ -447,7 +446,7 @@ fn check_follower(
     match limits.replica {
         Some(replica) if !partition.has_follower(replica.node) => {
             // A leader that was just deposed has no followers.
-            partition.check_role()?;
+            partition.check_leader(Proof::None)?;
             let names_epoch = LeaderEpoch::NONE.get() < fetch.current_leader_epoch;
             Err(if names_epoch { ErrorCode::UnknownLeaderEpoch } else { ErrorCode::NotLeaderOrFollower })
         }

@@ -8,7 +8,7 @@ use chronik_types::Now;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::share_settings::ShareSettings;
-use crate::partition::{Reader, Subscriber, Subscription, Watcher};
+use crate::partition::{Proof, Reader, Subscriber, Subscription, Watcher};
 use crate::shares::ShareLeader;
 use crate::shares::read::readable_end;
 use crate::waiting::Waiting;
@@ -86,7 +86,8 @@ pub(super) fn park(
             // New records are of no use while the state is loading or the window is full.
             if next_offset.is_some() {
                 watch.subscriptions.push(Subscription::new(partition, &watch.subscriber, slot));
-                has_changed |= readable_end(partition, settings) != end || partition.check_leader().is_err();
+                has_changed |=
+                    readable_end(partition, settings) != end || partition.check_leader(Proof::Lease).is_err();
             }
             watch.leaders.push(leader);
         }

@@ -26,11 +26,11 @@ impl Partition {
         is_added: bool,
         response: LeaderResponse,
     ) -> Applied {
-        let copy = &self.initial_sync;
-        if !copy.is_active.load(Ordering::Acquire) || !response.is_served() {
+        let copy = &self.initial_sync.0;
+        if !copy.lock().is_active || !response.is_served() {
             return self.apply_response(now, response);
         }
-        let source = *copy.source.lock();
+        let source = copy.lock().source;
         let may_miss_records =
             source.map_or(is_added, |source| source != leader && !self.log.open_transactions().is_empty());
         if may_miss_records && self.log.config().cleanup_policy.compact {
@@ -48,7 +48,7 @@ impl Partition {
         // After a restart the response does not continue the log, and is ignored.
         let applied = self.apply_response(now, response);
         if applied != Applied::Over {
-            *copy.source.lock() = Some(leader);
+            copy.lock().source = Some(leader);
         }
         applied
     }
@@ -63,7 +63,7 @@ impl Partition {
         // A replica that ends below the high watermark is not in the ISR, and is not about to enter it.
         let is_incomplete = self.log.log_start_offset() < end && end < response.high_watermark;
         let is_current =
-            response.fetched_from == end && self.replicas.lock().follows(Some(leader), response.leader_epoch);
+            response.fetched_from == end && self.replicas.lock().role.follows(leader, response.leader_epoch);
         if is_incomplete && is_current {
             tracing::info!(
                 "The initial sync of {}-{} starts over at offset {}: broker {leader} may have compacted away tombstones or \

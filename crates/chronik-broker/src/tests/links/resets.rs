@@ -10,7 +10,7 @@ use chronik_metadata::{
 use chronik_types::NodeId;
 
 use crate::node::Task;
-use crate::partition::LeaderResponse;
+use crate::partition::{LeaderResponse, Proof};
 use crate::tests::followers::{apply_response, as_stored, batch, empty_response, update_isr};
 use crate::tests::leadership::{INDEX, TOPIC, apply, elect_leader, three_brokers};
 use crate::tests::{Fixture, NODE};
@@ -79,7 +79,7 @@ fn follower_that_has_missed_a_reset_makes_it_before_it_leads_even_after_a_promot
             apply(&fixture, vec![SetMirror { mirror, removes: false }.into()]);
             elect_leader(&fixture, NODE.get());
             assert_eq!(offsets(&fixture), expected, "{state:?}");
-            assert_eq!(fixture.partition("shared", 0).check_role(), Ok(()));
+            assert!(fixture.partition("shared", 0).check_leader(Proof::None).is_ok());
         }
     }
 }

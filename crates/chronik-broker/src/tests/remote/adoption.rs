@@ -10,7 +10,7 @@ use super::retention::set_config;
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, apply, code};
 use crate::clock::Clock as _;
 use crate::node::Task;
-use crate::partition::{Partition, marker_batch};
+use crate::partition::{Partition, Proof, marker_batch};
 
 /// Makes the replica lose its records from an offset on, and elects it again.
 pub(super) fn lose_from(setup: &Setup, offset: i64) {
@@ -49,7 +49,7 @@ fn metadata_change_does_not_make_a_replica_lead_before_its_adopted_records_are_s
     let partition = setup.fixture.partition(TOPIC, 0);
     assert!(setup.local_offsets() == (0..4) && partition.log().recovery_point() < Offset(4));
     set_config(&setup, "retention.ms", "-1");
-    assert_eq!(partition.check_role(), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(partition.check_leader(Proof::None), Err(ErrorCode::NotLeaderOrFollower));
     setup.pass(250);
     assert_eq!(setup.consume(0), [0, 1, 2, 3]);
 }
