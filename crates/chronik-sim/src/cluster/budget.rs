@@ -131,7 +131,7 @@ pub(super) struct Damage {
     pub(super) is_of_only_copy: bool,
     /// Whether it is a flipped bit in a batch, which consumers may read.
     pub(super) is_in_batch: bool,
-    /// A bit that no checksum covers.
+    /// That bit. It counts until it is gone, because even in deleted records it can end a recovery.
     pub(super) flipped: Option<FlippedBit>,
 }
 
@@ -211,14 +211,12 @@ impl World {
     /// records were uncommitted, so their loss is reported, and their offsets stay empty.
     pub(super) fn admits_only_copy(&self, node: usize, key: PartitionKey) -> bool {
         let is_other = |id: &NodeId| position(*id) != node;
-        let is_trusted = |it: &Node| {
-            it.damages.is_empty() && it.process.as_ref().is_none_or(|it| !it.logs.has_lost_records())
-        };
+        let is_trusted =
+            |it: &Node| it.damages.is_empty() && it.serving().is_some_and(|it| !it.logs.has_lost_records());
         self.nodes.iter().filter(|it| is_other(&it.id)).all(is_trusted)
-            && self
-                .checkers
-                .partition_state(key)
-                .is_some_and(|it| it.isr.iter().chain(&*it.elr).any(is_other))
+            && self.checkers.partition_state(key).is_some_and(|it| {
+                it.isr.iter().chain(&*it.elr).any(|id| is_other(id) && !it.rebooted.contains(id))
+            })
     }
 
     fn min_insync(&self, key: PartitionKey) -> usize {

@@ -236,7 +236,7 @@ impl World {
         let is_in_batch = matches!(target, Target::RecordBit | Target::HeaderBit);
         if let Some(damage) = self.nodes[node].damages.last_mut().filter(|_| is_in_batch) {
             damage.is_in_batch = true;
-            damage.flipped = outcome.ok().flatten().filter(|_| target == Target::HeaderBit);
+            damage.flipped = outcome.ok().flatten();
             self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
         }
         if let Some(incarnation) = running.filter(|_| target.is_of_node()) {
