@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chronik_broker::Clock as _;
 use chronik_log::Log;
 use chronik_metadata::{MetadataLog as _, PartitionKey};
-use chronik_types::{Offset, TopicPartition};
+use chronik_types::{Offset, TopicId, TopicPartition};
 
 use super::super::effects::{Task, position};
 use super::super::node::Node;
@@ -88,7 +88,9 @@ impl Checkers {
                         if process.logs.failed().iter().any(|(failed, _)| *failed == name) {
                             return None;
                         }
-                        let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
+                        // The topic claims a log that has lost its id.
+                        let is_own = |log: &Arc<Log>| [topic.id, TopicId::ZERO].contains(&log.topic_id());
+                        let log = process.logs.get(&name).filter(is_own);
                         let end = self.after_resets(key, log.as_deref(), Log::log_end_offset);
                         (end < high_watermark).then_some((*member, end))
                     });
