@@ -26,10 +26,10 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    /// Whether the directory has a topic id and nothing else, as before a log's first batch.
+    /// Whether the directory has no segment, as before a log's first batch.
     pub(crate) fn is_unwritten(&self) -> bool {
         let entries = self.dir.disk.read_dir(&self.dir.partition_path(&self.partition));
-        entries.is_ok_and(|entries| matches!(&*entries, [only] if only.name == names::PARTITION_METADATA))
+        entries.is_ok_and(|entries| entries.iter().all(|entry| names::parse_file(&entry.name).is_none()))
     }
 
     /// Returns the topic id of an expected log whose directory has none of its files.

@@ -236,6 +236,7 @@ fn lost_placement_is_rebuilt_and_duplicates_stay_offline() {
     let mut machine = used_machine();
     machine.disks[META].remove_file(Path::new("/meta/placement")).unwrap();
     machine.disks[B].create_dir_all(Path::new("/b/orders-1")).unwrap();
+    machine.disks[B].replace_file(Path::new("/b/orders-1/00000000000000000000.log"), b"").unwrap();
     let manager = machine.start();
     assert_values(&manager.get(&partition()).unwrap(), 30);
     assert!(
@@ -267,14 +268,18 @@ fn first_segment_of_a_moved_log_is_missed_after_a_kill() {
 
 #[test]
 fn copy_that_was_never_written_is_no_duplicate() {
-    let machine = used_machine();
-    machine.disks[META].remove_file(Path::new("/meta/placement")).unwrap();
-    let topic_id = machine.disks[A].read_file(Path::new("/a/orders-1/partition.metadata")).unwrap();
-    machine.disks[B].create_dir_all(Path::new("/b/orders-1")).unwrap();
-    machine.disks[B].replace_file(Path::new("/b/orders-1/partition.metadata"), &topic_id).unwrap();
-    let manager = machine.start();
-    assert_values(&manager.get(&other()).unwrap(), 10);
-    assert!(manager.has_lost_records(), "the remaining copy may be outdated");
+    for files in [&[][..], &["partition.metadata"], &["partition.metadata", "leader-epoch-checkpoint"]] {
+        let machine = used_machine();
+        machine.disks[META].remove_file(Path::new("/meta/placement")).unwrap();
+        machine.disks[B].create_dir_all(Path::new("/b/orders-1")).unwrap();
+        for name in files {
+            let contents = machine.disks[A].read_file(&Path::new("/a/orders-1").join(name)).unwrap();
+            machine.disks[B].replace_file(&Path::new("/b/orders-1").join(name), &contents).unwrap();
+        }
+        let manager = machine.start();
+        assert_values(&manager.get(&other()).unwrap(), 10);
+        assert!(manager.has_lost_records(), "the remaining copy may be outdated");
+    }
 }
 
 /// KAFKA-13773.
