@@ -53,6 +53,8 @@ SETTINGS = {
     "CHRONIK_LOG_SEGMENT_BYTES": str(4 << 20),
     # The scrubber reads all data repeatedly during the faults.
     "CHRONIK_LOG_SCRUB_INTERVAL_MS": "1000",
+    # The default is the number of cores, with which a small machine overlaps few requests.
+    "CHRONIK_NUM_NETWORK_THREADS": "16",
 }
 # The time limit for the cluster to recover from a fault.
 RECOVERY_TIMEOUT_S = 180.0
