@@ -2,8 +2,8 @@
 //!
 //! | The placement names | Copies found | Outcome |
 //! |---|---|---|
-//! | a directory with a copy | any others | deleted if a move has left them, otherwise set aside |
-//! | an offline directory | any | set aside; the replica is offline |
+//! | a directory with a copy | any others | deleted if a move has left them, otherwise renamed as stray |
+//! | an offline directory | any | renamed as stray; the replica is offline |
 //! | anything else | one | adopted, as possible data loss |
 //! | anything else | several | all stay, and the replica is offline |
 //! | a lost directory, or one whose checkpoint or journal shows records | none, or one without files | the replica is lost |
@@ -246,7 +246,7 @@ impl LogDirs {
             if let Some(at) = found.iter().position(|task| task.dir.id == entry.dir) {
                 let current = found.swap_remove(at);
                 for other in &found {
-                    self.set_aside(other, is_in(other, entry.leftover) || is_in(other, entry.target), now);
+                    self.retire_copy(other, is_in(other, entry.leftover) || is_in(other, entry.target), now);
                 }
                 return Some(current);
             }
@@ -254,12 +254,12 @@ impl LogDirs {
             let is_stale =
                 |task: &mut Task| is_offline || !self.is_open(entry.dir) && is_in(task, entry.leftover);
             for stale in found.extract_if(.., is_stale) {
-                self.set_aside(&stale, false, now);
+                self.retire_copy(&stale, false, now);
             }
         }
         // The placement of a new log is stored only before its first batch. The other copy may be of a deleted topic.
         if let Some(at) = (1 < found.len()).then(|| found.iter().position(Task::is_unwritten)).flatten() {
-            self.set_aside(&found.swap_remove(at), true, now);
+            self.retire_copy(&found.swap_remove(at), true, now);
             self.shared.report_data_loss();
         }
         if let [first, second, ..] = found.as_slice() {
@@ -296,7 +296,7 @@ impl LogDirs {
     }
 
     /// Renames a copy that is not current, so that no later log takes over its files.
-    fn set_aside(&self, task: &Task, is_redundant: bool, now: Now) {
+    fn retire_copy(&self, task: &Task, is_redundant: bool, now: Now) {
         let Task { dir, partition, .. } = task;
         let suffix = if is_redundant { names::DELETE_DIR } else { names::STRAY_DIR };
         match dir.retire_partition(partition, &self.shared.unique_name(now, partition, suffix)) {
