@@ -144,11 +144,3 @@ pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondSample) -> Vec<Fi
     });
     findings.collect()
 }
-
-impl NodeDisks {
-    /// Returns the percentage of disk space that is free.
-    pub fn free_percent(&self) -> Option<u64> {
-        let total = self.total_bytes.filter(|total| *total > 0)?;
-        Some(self.free_bytes?.saturating_mul(100) / total)
-    }
-}
