@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BatchHeader, patch_append};
-use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use chronik_types::{
+    LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TimestampMs, invariant,
+};
 use smallvec::SmallVec;
 
 use crate::append::{AppendOrigin, AppendResults, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
@@ -626,6 +628,19 @@ impl<'a> Appending<'a> {
         if group.batches.is_empty() {
             return Ok(());
         }
+        let mut end = self.log.log_end_offset().get();
+        for BatchSummary { base_offset, last_offset, .. } in group.batches.iter().map(|batch| batch.facts) {
+            let (is_next, name) = (end <= base_offset && base_offset <= last_offset, &self.log.partition);
+            invariant!("LOG-1", is_next, "{name} ends at {end}, and gets {base_offset} to {last_offset}");
+            end = last_offset.saturating_add(1);
+        }
+        invariant!(
+            "LOG-1",
+            end == self.next_offset,
+            "{} ends at {end}, not {}",
+            self.log.partition,
+            self.next_offset
+        );
         match self.write(&group) {
             Ok(()) => {
                 self.publish(&mut group);

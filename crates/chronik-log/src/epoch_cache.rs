@@ -50,6 +50,13 @@ impl EpochCache {
         let keep =
             self.entries.partition_point(|entry| entry.epoch < epoch && entry.start_offset < start_offset);
         self.entries.truncate(keep);
+        let follows = self.latest().is_none_or(|it| it.epoch < epoch && it.start_offset < start_offset);
+        chronik_types::invariant!(
+            "LOG-1",
+            follows,
+            "epoch {epoch} begins at {start_offset} after {:?}",
+            self.latest()
+        );
         self.entries.push(EpochEntry { epoch, start_offset });
         true
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_disk::{DiskFile, OpenMode, is_disk_full};
 use chronik_protocol::records::BatchError;
-use chronik_types::{Now, Offset};
+use chronik_types::{Now, Offset, invariant};
 
 use crate::changes::Visitor;
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry};
@@ -197,6 +197,8 @@ impl Log {
 
     /// Advances the log start offset to `offset`.
     pub(crate) fn move_start(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
+        let end = self.log_end_offset().get();
+        invariant!("LOG-6", offset <= end, "{} ends at {end}, and would start at {offset}", self.partition);
         self.log_start_offset.fetch_max(offset, Ordering::AcqRel);
         self.high_watermark.fetch_max(offset, Ordering::AcqRel);
         self.recovery_point.fetch_max(offset, Ordering::AcqRel);

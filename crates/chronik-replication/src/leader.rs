@@ -12,7 +12,7 @@ mod health;
 
 use std::collections::BTreeMap;
 
-use chronik_types::{BrokerEpoch, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch};
+use chronik_types::{BrokerEpoch, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch, invariant};
 
 /// The state of a partition in the metadata image, as input for its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -578,6 +578,8 @@ impl Leader {
     }
 
     fn propose(&mut self, isr: Vec<NodeId>, cause: IsrCause) -> IsrProposal {
+        let is_valid = isr.contains(&self.node) && isr.iter().all(|node| self.replicas.contains(node));
+        invariant!("META-3", is_valid, "the ISR {isr:?} is proposed in {self:?}");
         let broker_epochs = isr
             .iter()
             .map(|node| self.followers.get(node).and_then(|progress| progress.broker_epoch))
@@ -617,12 +619,30 @@ impl Leader {
             })
             .map(|(_, progress)| progress.log_end_offset.unwrap_or(Offset::ZERO))
             .fold(self.log_end_offset, Offset::min);
-        // REPL-1: the high watermark never decreases within a leader epoch.
         if committed <= self.high_watermark {
             return Effects::default();
         }
-        self.high_watermark = committed;
-        Effects { high_watermark: Some(committed), propose: None }
+        self.commit(committed)
+    }
+
+    /// The only place that changes the high watermark.
+    fn commit(&mut self, offset: Offset) -> Effects {
+        invariant!(
+            "REPL-1",
+            self.high_watermark < offset,
+            "the high watermark falls to {offset} in {self:?}"
+        );
+        let has_records =
+            |node: &NodeId| self.followers.get(node).is_none_or(|it| Some(offset) <= it.log_end_offset);
+        let mut maximal_isr = self.isr.iter().chain(self.pending.iter().flat_map(|it| &it.isr));
+        let is_replicated = offset <= self.log_end_offset && maximal_isr.all(has_records);
+        invariant!(
+            "REPL-2",
+            is_replicated && self.elr.is_empty(),
+            "offset {offset} is committed in {self:?}"
+        );
+        self.high_watermark = offset;
+        Effects { high_watermark: Some(offset), propose: None }
     }
 }
 

@@ -7,7 +7,7 @@
 mod view;
 mod write;
 
-use chronik_types::{LeaderEpoch, NodeId};
+use chronik_types::{LeaderEpoch, NodeId, invariant};
 
 use crate::Leader;
 
@@ -193,6 +193,20 @@ impl Role {
 
     /// Applies an event. A role for an older epoch, or for a removed replica, is ignored.
     pub fn apply(&mut self, event: RoleEvent) -> Transition {
+        let old = self.view();
+        let (transition, new) = (self.step(event), self.view());
+        let is_onward = old.epoch <= new.epoch && (new.is_removed() || !old.is_removed());
+        invariant!("ROLE-1", is_onward, "{old:?} becomes {new:?}");
+        let fails_appends = matches!(transition, Transition::Elected | Transition::NotLeading);
+        invariant!(
+            "ROLE-2",
+            fails_appends || !old.is_leading() || new.leads_in(old.epoch),
+            "{old:?} becomes {new:?}"
+        );
+        transition
+    }
+
+    fn step(&mut self, event: RoleEvent) -> Transition {
         match event {
             RoleEvent::Assign { is_replicated, is_in_sync } => {
                 self.is_replicated = is_replicated;

@@ -7,6 +7,7 @@
 mod checksum;
 mod error_code;
 mod ids;
+pub mod invariant;
 mod limit;
 pub mod log_event;
 pub mod text;
@@ -26,5 +27,5 @@ pub use topic::{DiskId, TOPIC_NAME_BYTES_MAX, TopicId, TopicNameError, TopicPart
 /// The rack id of a fetch for statistics. In the audit log it is a sample, or no event if a node's console sends it.
 pub const COUNTING_RACK: &str = "chronik-count";
 /// The rack id with which other clients count records. A node with an audit log then returns no key, value or header, and
-/// so has no data access to log.
+/// so has no data access to log. Add no third special rack: a new purpose gets its own API (ADR 89).
 pub const OUTLINE_RACK: &str = "chronik-outline";

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_disk::Disk;
 use chronik_metadata::{ApplyResult, CommandBatch, Delta, MetadataImage, QuorumState};
-use chronik_types::{DiskId, LogIndex, MonotonicMs, NodeId, Term};
+use chronik_types::{DiskId, LogIndex, MonotonicMs, NodeId, Term, invariant};
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType};
 use raft::{GetEntriesContext, RawNode, StateRole};
 
@@ -349,6 +349,12 @@ impl RaftNode {
                 // It was applied during its write.
                 continue;
             }
+            let applied = self.image.applied_index();
+            invariant!(
+                "META-1",
+                entry.index.saturating_sub(1) == applied.get(),
+                "entry {index} is applied after {applied}"
+            );
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => {
                     // A new leader's first entry.

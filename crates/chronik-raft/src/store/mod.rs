@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_disk::Disk;
 use chronik_metadata::MetadataImage;
-use chronik_types::{DiskId, LogIndex, NodeId, Term};
+use chronik_types::{DiskId, LogIndex, NodeId, Term, invariant};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -305,7 +305,23 @@ impl LogStore {
     /// is committed. Otherwise, after adding 4 and then 5 to voters 1, 2 and 3, nodes 2 and 3 could elect one leader
     /// while 1, 4 and 5 elect another in the same term.
     pub(crate) fn stage(&mut self, hard_state: Option<&HardState>, entries: &[Entry]) {
+        let (old, last_index) = (&self.hard_state, self.last_index());
+        if let Some(first) = entries.first().map(|entry| entry.index) {
+            invariant!(
+                "RAFT-2",
+                first.saturating_sub(1) <= last_index,
+                "entry {first} follows entry {last_index}"
+            );
+            invariant!(
+                "RAFT-3",
+                old.commit < first,
+                "entry {first} is replaced, but {} is committed",
+                old.commit
+            );
+        }
         if let Some(hard_state) = hard_state {
+            let keeps_vote = old.term == hard_state.term && [0, hard_state.vote].contains(&old.vote);
+            invariant!("RAFT-1", old.term < hard_state.term || keeps_vote, "{old:?} becomes {hard_state:?}");
             self.hard_state.clone_from(hard_state);
         }
         self.put(entries);

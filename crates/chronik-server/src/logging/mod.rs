@@ -62,7 +62,14 @@ pub fn start(filter: &LogFilter, format: LogFormat, clock: Clock) -> io::Result<
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("?").to_owned();
         tracing::error!("Thread '{name}' panicked: {panic}");
-        if name == "main" {
+        if panic.payload_as_str().is_some_and(chronik_types::invariant::is_violation) {
+            // The thread still has its locks, so nothing more is acknowledged for its partition.
+            tracing::error!(
+                "Stopping the node, because its state may be wrong. Restart it, and report this bug"
+            );
+            flush();
+            std::process::exit(1);
+        } else if name == "main" {
             // A panic on the main thread ends the process.
             flush();
         }
@@ -248,6 +255,28 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
+
+    /// Runs itself in a second process, in which a thread panics.
+    #[test]
+    fn only_a_violated_invariant_ends_the_process() {
+        const VARIABLE: &str = "CHRONIK_TEST_PANIC";
+        if let Ok(kind) = std::env::var(VARIABLE) {
+            let _loggers =
+                start(&LogFilter("info".parse().unwrap()), LogFormat::Text, Clock::start()).unwrap();
+            let fail = move || {
+                assert_eq!(kind, "invariant");
+                chronik_types::invariant!("REPL-1", kind.is_empty(), "planted");
+            };
+            return assert!(std::thread::spawn(fail).join().is_err());
+        }
+        for (kind, code) in [("other", 0), ("invariant", 1)] {
+            let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+            let output = command.arg("only_a_violated_invariant").env(VARIABLE, kind).output().unwrap();
+            let is_logged =
+                String::from_utf8_lossy(&output.stdout).contains("Violated invariant REPL-1: planted");
+            assert_eq!((output.status.code(), is_logged), (Some(code), code == 1), "{output:?}");
+        }
+    }
 
     #[test]
     fn timestamps_use_kafkas_layout() {
