@@ -3,6 +3,8 @@
 //! Messages come from this crate, from `chronik-admin` and from the nodes, and name no cluster. They write a command in
 //! single quotes or backticks, or bare after `run `, `: ` or an indentation. A bare one ends with its clause.
 //! Users' text can look the same. It is recognized if this process got it as an argument, or if it is within quotes.
+//!
+//! Do not extend this search. New advice carries its command as a value.
 
 use std::sync::OnceLock;
 
