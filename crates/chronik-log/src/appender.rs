@@ -409,12 +409,21 @@ impl<'a> Appending<'a> {
                 self.set_result(index, Ok(self.duplicate_of(earlier)));
                 return Ok(());
             }
-            Prepared::Ended { is_repeated } => {
+            // Until a batch of this epoch is committed, another replica may have such records and become the leader.
+            Prepared::WithoutRecords { previous, updated }
+                if previous.and_then(|it| self.log.view.lock().epochs.epoch_for_offset(it))
+                    != Some(leader_epoch.get()) =>
+            {
+                Some(updated)
+            }
+            prepared @ (Prepared::Repeated | Prepared::WithoutRecords { .. }) => {
                 // After this response the producer may start its next transaction, so the earlier marker must be
                 // committed first. Wait only for that marker: if it is at 150 and the log has since grown to 900, a
                 // retry waits for 150.
                 self.write_group()?;
-                if let (AppendOrigin::EndOfTransaction(ended), false) = (origin, is_repeated) {
+                if let (AppendOrigin::EndOfTransaction(ended), false) =
+                    (origin, prepared == Prepared::Repeated)
+                {
                     self.writer.producers.invalidate_guards(header.producer_id, ended.number);
                 }
                 let log_last = self.next_offset.saturating_sub(1);

@@ -18,7 +18,7 @@ use chronik_types::{LeaderEpoch, Offset, ProducerEpoch};
 
 use super::{BatchMetadata, ProducerEntry, ProducerState};
 use crate::AppendError;
-use crate::append::{AppendOrigin, TransactionNumber, VerificationGuard};
+use crate::append::{AppendOrigin, VerificationGuard};
 
 /// Half of all sequence numbers.
 const SEQUENCES_AHEAD_MAX: i64 = 1 << 30;
@@ -37,10 +37,14 @@ pub(crate) enum Prepared {
     },
     /// The producer's state once the batch is appended.
     Update(ProducerEntry),
-    /// A marker for a transaction that has already ended, or that has no records in this log.
-    Ended {
-        /// Whether the marker is a duplicate, which may belong to an earlier transaction than the last.
-        is_repeated: bool,
+    /// A marker for a transaction that has already ended, possibly an earlier one than the last.
+    Repeated,
+    /// A marker for a transaction that has no records in this log.
+    WithoutRecords {
+        /// The offset of the producer's previous marker.
+        previous: Option<i64>,
+        /// The producer's state if the marker is appended anyway.
+        updated: ProducerEntry,
     },
 }
 
@@ -116,20 +120,20 @@ impl ProducerState {
                 });
             }
             if origin == AppendOrigin::HangingTransactionAbort && !current.is_possibly_hanging {
-                return Ok(Prepared::Ended { is_repeated: true });
+                return Ok(Prepared::Repeated);
             }
-            if let Some(TransactionNumber { number, .. }) = ended {
-                let is_known = coordinator_epoch == current.coordinator_epoch;
-                let is_repeated = is_known && 0 < number && number <= current.ended_number;
-                if is_repeated || (is_known && !is_open) {
-                    return Ok(Prepared::Ended { is_repeated });
-                }
-            }
+            let is_known = ended.is_some() && coordinator_epoch == current.coordinator_epoch;
             let number = ended.map_or(0, |ended| ended.number);
+            if is_known && 0 < number && number <= current.ended_number {
+                return Ok(Prepared::Repeated);
+            }
             updated.end_transaction(header, base_offset, marker, number);
             if raises_epoch {
                 // The epoch rejects the late batches of the ended transaction, so the next one keeps its guards.
                 updated.marker_count = current.marker_count;
+            }
+            if is_known && !is_open {
+                return Ok(Prepared::WithoutRecords { previous: current.marker_offset, updated });
             }
         } else {
             if check_sequence && !has_used_numbers {

@@ -417,7 +417,18 @@ fn append_end(
     let marker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch };
     builder.append_marker(TimestampMs(BASE_MS), marker).unwrap();
     let origin = AppendOrigin::EndOfTransaction(number);
-    log.append(now_at(0), builder.finish().unwrap(), origin, LeaderEpoch(0))
+    log.append(now_at(0), builder.finish().unwrap(), origin, log.latest_epoch().unwrap_or(LeaderEpoch(0)))
+}
+
+/// Another replica may still have uncommitted records of the transaction, and become the next leader.
+#[test]
+fn a_new_leader_writes_the_marker_of_a_transaction_that_it_does_not_know() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    let end = |number| write_marker(&log, 0, 0, TransactionNumber { number, raises_epoch: false });
+    assert_eq!([1, 2].map(end), [Ok(true), Ok(false)]);
+    log.begin_epoch(LeaderEpoch(1)).unwrap();
+    assert_eq!([2, 3, 4].map(end), [Ok(false), Ok(true), Ok(false)]);
 }
 
 /// Otherwise the coordinator's request would never complete on a busy log with slow followers.
@@ -445,11 +456,11 @@ fn a_repeated_marker_waits_only_for_the_original_marker() {
     node.manager.shutdown(now_at(0)).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
     let log = node.log();
-    // After a restart the marker's offset is unknown, so the log uses its current last offset.
+    // After a restart the marker's offset is unknown, so the log writes it again.
     others_write(&log);
-    assert_eq!(ended_at(&log, 2), (true, 6));
+    assert_eq!(ended_at(&log, 2), (false, 7));
     others_write(&log);
-    assert_eq!(ended_at(&log, 2), (true, 6));
+    assert_eq!(ended_at(&log, 2), (true, 7));
 }
 
 /// A duplicate or late marker, or one from a fenced coordinator, must not end the producer's next transaction.
