@@ -137,6 +137,11 @@ impl Log {
         let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
+        // It may be a batch's base offset, which no checksum covers.
+        if offset < Offset::ZERO {
+            let (log_start_offset, log_end_offset) = (self.log_start_offset(), self.log_end_offset());
+            return Err(LogError::OffsetOutOfRange { offset, log_start_offset, log_end_offset });
+        }
         self.clear(&mut writer, now, offset.get())?;
         self.remove_holes_from(i64::MIN)
     }

@@ -138,6 +138,14 @@ pub(crate) fn decode_message(bytes: Bytes) -> Result<Message, WireError> {
     message.to = reader.u64()?;
     message.from = reader.u64()?;
     message.term = reader.u64()?;
+    // Raft takes a message without a term for its own, and would fall back to term 0.
+    let is_of_leader = matches!(
+        message.get_msg_type(),
+        MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+    );
+    if is_of_leader && message.term == 0 {
+        return Err(WireError::UnknownValue { what: "term of a leader's message", value: 0 });
+    }
     message.log_term = reader.u64()?;
     message.index = reader.u64()?;
     message.commit = reader.u64()?;
@@ -522,6 +530,7 @@ mod tests {
         let decoded = |state: &ConfState| {
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgSnapshot);
+            message.term = 1;
             let mut metadata = SnapshotMetadata::default();
             metadata.set_conf_state(state.clone());
             let mut snapshot = Snapshot::default();
@@ -552,6 +561,13 @@ mod tests {
         ] {
             assert_eq!(decoded(&wrong), Err(WireError::ImpossibleMembership { reason }), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn a_leaders_message_must_have_a_term() {
+        let mut message = Message::default();
+        message.set_msg_type(MessageType::MsgHeartbeat);
+        assert!(matches!(decode_message(encode_message(&message)), Err(WireError::UnknownValue { .. })));
     }
 
     #[test]

@@ -632,8 +632,9 @@ impl Leader {
             self.high_watermark < offset,
             "the high watermark falls to {offset} in {self:?}"
         );
-        let has_records =
-            |node: &NodeId| self.followers.get(node).is_none_or(|it| Some(offset) <= it.log_end_offset);
+        let has_records = |node: &NodeId| {
+            self.followers.get(node).is_none_or(|it| offset <= it.log_end_offset.unwrap_or(Offset::ZERO))
+        };
         let mut maximal_isr = self.isr.iter().chain(self.pending.iter().flat_map(|it| &it.isr));
         let is_replicated = offset <= self.log_end_offset && maximal_isr.all(has_records);
         invariant!(

@@ -11,7 +11,7 @@
 //! | a follower responds to heartbeats, and rejects appends | that shows only that it knows no later term |
 //! | committed entries are applied | they are durable on a majority, and leases and barriers need them |
 
-use chronik_metadata::MetadataImage;
+use chronik_metadata::{MetadataImage, SnapshotError};
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{GetEntriesContext, ProgressState, Ready};
 
@@ -154,6 +154,12 @@ impl RaftNode {
     fn install(&mut self, ready: Ready) -> Result<(), RaftError> {
         // Decode before writing: the node must not replace its state with a snapshot that it cannot use.
         let image = MetadataImage::decode_snapshot(&ready.snapshot().data)?;
+        let (index, applied) = (ready.snapshot().get_metadata().index, image.applied_index());
+        if index != applied.get() {
+            let reason =
+                format!("it replaces the log up to entry {index}, but has the image at entry {applied}");
+            return Err(SnapshotError::Inconsistent { reason }.into());
+        }
         self.check_cluster(&image)?;
         let outcome = self.raw.mut_store().install(ready.snapshot(), ready.hs(), ready.entries());
         if !self.had_space(outcome)? {
