@@ -602,7 +602,7 @@ impl Partitions {
             self.delete_log(self.cluster.clock.now(), *found, &name);
             opened = open();
         }
-        // A full disk delayed this stray log's recovery until after the other stray logs were set aside.
+        // A full disk delayed this stray log's recovery until after the other stray logs were renamed.
         if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
             && self.removals.lock().is_image_current
             && image.topic_by_id(*found).is_none()

@@ -26,9 +26,10 @@ impl Controller {
     /// requests for the moved partitions have been redirected. An unregistered broker has nothing to hand over.
     pub fn hand_over(self: &Arc<Self>, done: HandoverCallback) {
         let controller = Arc::clone(self);
-        // A partition that is not paused may still get a successor before the proposal.
+        // A partition that is not paused may still get a successor before the proposal. Below its minimum ISR, it
+        // could not commit the records that would wait.
         let mut led = self.partitions.open_partitions();
-        led.retain(|it| it.leads_followers());
+        led.retain(|it| it.leads_followers() && it.has_enough_in_sync() == Some(true));
         let handovers = Handovers::begin(led);
         let ready = move |paused: PausedAppends| {
             let done: HandoverCallback = Box::new(move |outcome| {

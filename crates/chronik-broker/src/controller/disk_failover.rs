@@ -208,8 +208,8 @@ impl Controller {
     }
 
     fn propose_withdrawal(self: Arc<Self>, paused: Arc<PausedAppends>) {
-        // Appends stay paused until the outcome is known. If the metadata log is out of space too, this broker may not
-        // learn that other brokers now lead.
+        // Appends stay paused until the proposal ends or times out. If the metadata log is out of space too, this broker
+        // may not learn that other brokers now lead.
         let (planner, led) =
             (Arc::clone(&self), paused.partitions.iter().map(|it| it.key()).collect::<BTreeSet<_>>());
         let plan = move |image: &MetadataImage, _is_last: bool| {

@@ -39,7 +39,7 @@ pub(super) struct Backlog<J> {
 }
 
 pub(super) struct AppendQueue<J> {
-    /// Held while the log or the role changes. Drain the queue after releasing it.
+    /// Held while the log changes, or is prepared for a new role. Drain the queue after releasing it.
     pub(super) appending: IoMutex<()>,
     pub(super) backlog: Mutex<Backlog<J>>,
 }
@@ -76,8 +76,7 @@ impl<J> AppendQueue<J> {
             }
             drop(backlog);
             let Some(appending) = self.appending.try_lock() else { return false };
-            let role = host.role();
-            if role.is_leading() && !role.is_paused && host.must_delegate(may_wait) {
+            if host.role().is_leading() && host.must_delegate(may_wait) {
                 drop(appending);
                 let is_delegated = std::mem::replace(&mut self.backlog.lock().is_delegated, true);
                 may_wait = !is_delegated && !host.delegate();

@@ -313,6 +313,8 @@ fn a_handover_lasts_for_as_long_as_its_proposal_may_take_effect() {
 fn a_stopping_leader_acknowledges_only_what_a_late_successor_has() {
     let fixture = three_brokers();
     let set_isr = |isr: &[NodeId]| apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, isr, None).into()]);
+    let topic = ConfigResource::Topic("shared".into());
+    apply(&fixture, vec![SetConfig::new(&topic, "min.insync.replicas", Some("1".to_owned())).into()]);
     set_isr(&[NodeId(1)]);
     fixture.partition("shared", 0);
     fixture.metadata.hold_barriers();
@@ -322,6 +324,16 @@ fn a_stopping_leader_acknowledges_only_what_a_late_successor_has() {
     fixture.metadata.release_barriers();
     fixture.broker.apply_metadata();
     assert_eq!((leader(&fixture), is_acknowledged(&unreplicated)), (2, false));
+}
+
+#[test]
+fn a_stopping_leader_below_its_minimum_isr_acknowledges_at_once() {
+    let fixture = three_brokers();
+    apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).into()]);
+    fixture.partition("shared", 0);
+    fixture.metadata.hold_barriers();
+    fixture.broker.controller.hand_over(Box::new(|_| ()));
+    assert!(is_acknowledged(&write(&fixture)));
 }
 
 #[test]

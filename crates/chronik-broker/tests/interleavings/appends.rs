@@ -104,6 +104,10 @@ impl Partition {
     }
 
     fn change_role(self: &Arc<Self>, bug: Option<Bug>) {
+        if thread_rng().gen_ratio(1, 3) {
+            // A resignation or a removal does not wait for the lock.
+            self.change(|role| RoleView { phase: Phase::Idle, ..role });
+        }
         let appending = self.queue.appending.lock();
         let phase = if thread_rng().gen_ratio(1, 2) { Phase::Idle } else { LEADING };
         self.change(|role| RoleView { epoch: LeaderEpoch(1), phase, ..role });
