@@ -53,7 +53,7 @@ impl Cluster {
             let (batch, again) = (CommandBatch::new(commands.clone()), Arc::clone(&cluster));
             let done: ProposalDone = Box::new(move |outcome| match outcome {
                 Ok(_) | Err(ProposeError::Refused { .. } | ProposeError::Stopped { .. }) => {
-                    settled(outcome.is_ok())
+                    settled(outcome.is_ok());
                 }
                 Err(_) => again.settle_proposal(commands, settled),
             });

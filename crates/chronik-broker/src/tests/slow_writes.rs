@@ -104,6 +104,6 @@ fn only_a_write_in_progress_delays_a_handover() {
     let is_ready = || partition.is_all_committed() && partition.is_all_replicated_to(NodeId(2));
     assert!(partition.without_appends(is_ready, |it| it));
     during_write(&fixture, || {
-        assert!(!partition.is_all_committed() && !partition.is_all_replicated_to(NodeId(2)))
+        assert!(!partition.is_all_committed() && !partition.is_all_replicated_to(NodeId(2)));
     });
 }

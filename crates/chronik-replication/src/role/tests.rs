@@ -71,6 +71,7 @@ fn explore(check: impl Fn(&Role, &RoleEvent, Transition, &Role)) -> BTreeSet<Rol
 }
 
 /// The epoch and the duty for which an event has prepared the log.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other event begins a role")]
 fn duty_of(event: &RoleEvent) -> Option<(LeaderEpoch, Duty)> {
     match *event {
         RoleEvent::Lead { ref leader, .. } => Some((leader.leader_epoch(), Duty::Lead)),
@@ -116,10 +117,10 @@ fn every_event_keeps_the_rules_in_every_state() {
         }
         match duty_of(event).map(|(epoch, duty)| (epoch, duty, before.plan(epoch, duty))) {
             Some((_, _, Plan::Ignore)) => {
-                holds(new == old && transition == Transition::None, "an ignored role")
+                holds(new == old && transition == Transition::None, "an ignored role");
             }
             Some((epoch, _, Plan::Change)) => {
-                holds(new.epoch == epoch && transition != Transition::None, "a change")
+                holds(new.epoch == epoch && transition != Transition::None, "a change");
             }
             Some((_, Duty::Follow { may_truncate, .. }, Plan::Update)) => {
                 holds(
