@@ -199,14 +199,12 @@ impl Recovery<'_> {
 
     /// Returns the recorded log start offset if the first segment starts later. Either the first segments were lost, or
     /// they were deleted, and a power loss or a full disk has dropped the journal entry. The leader's log start offset
-    /// shows which. This does not apply to Kafka's directories, whose files do not always give the log start offset.
+    /// shows which. Kafka's files do not always give the log start offset.
     fn missing_start(&self, segments: &[Segment]) -> Option<i64> {
         let is_explained = !self.prior.rebooted && !self.deleted.is_empty();
-        if is_explained || self.prior.last_writer != LastWriter::Chronik {
-            return None;
-        }
-        let checkpoint = self.prior.checkpoint.as_ref();
-        let start = self.journaled_start(checkpoint.map_or(0, |checkpoint| checkpoint.log_start_offset));
+        let is_recorded =
+            self.prior.last_writer == LastWriter::Chronik || self.prior.kafka_log_start.is_some();
+        let start = Some(self.known_start()).filter(|_| is_recorded && !is_explained)?;
         (start < segments.first()?.base_offset).then_some(start)
     }
 

@@ -119,6 +119,19 @@ fn a_missing_first_segment_is_found_without_the_journal() {
     }
 }
 
+/// A full disk may leave the files for Kafka without the first checkpoint.
+#[test]
+fn a_missing_first_segment_is_found_with_only_kafkas_checkpoints() {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 40);
+    node.manager.shutdown(now_at(0)).unwrap();
+    for entry in node.disk.read_dir(&dir()).unwrap().iter().filter(|it| it.name.starts_with("chronik-")) {
+        node.disk.remove_file(&dir().join(&entry.name)).unwrap();
+    }
+    node.disk.remove_file(&segment(0, "log")).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset::ZERO));
+}
+
 #[test]
 fn hole_outlasts_the_deletion_of_its_file() {
     let node = Node::new(small_segments());
