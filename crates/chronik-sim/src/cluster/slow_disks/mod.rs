@@ -41,8 +41,11 @@ impl SlowDisks {
 impl World {
     /// Draws how long a task waits for a slow disk.
     pub(super) fn disk_latency_ms(&mut self, task: Task) -> u64 {
+        // A plan in which only the bucket fails must not overload the followers with slow syncs.
+        let is_quiet = self.plan.remote.as_ref().is_some_and(|remote| remote.is_quiet);
+        let is_slow = task == Task::RaftWrite || task == Task::Node(NodeTask::Sync) && !is_quiet;
         let SlowDisks { rng, latency_ms_max, .. } = &mut self.slow_disks;
-        let waits = self.plan.has_slow_disks && matches!(task, Task::RaftWrite | Task::Node(NodeTask::Sync));
+        let waits = self.plan.has_slow_disks && is_slow;
         if waits { rng.below(*latency_ms_max + 1) } else { 0 }
     }
 
