@@ -95,7 +95,7 @@ pub enum RoleEvent {
     BeginHandover,
     /// Ends one `BeginHandover`.
     EndHandover,
-    /// Keeps appends queued for good, because the topic is being deleted.
+    /// Keeps appends queued permanently, because the topic is being deleted.
     Seal,
     /// The topic is deleted.
     Delete,

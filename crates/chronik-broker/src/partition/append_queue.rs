@@ -1,7 +1,7 @@
 //! Decides which thread writes a partition's queued batches. It knows no log, so tests can search its interleavings.
 //!
 //! The thread that gets the append lock writes all of them, or delegates that if it must not wait (ADR 84). No batch is
-//! stranded, because of one rule: whoever ends a reason to leave the queue alone drains it afterwards. The reasons are the
+//! stranded, because of one rule: a thread that ends a reason to hold the queue drains it afterwards. The reasons are the
 //! append lock, a delegation and a pause. Each is read after the queue's own lock was taken, which orders the threads.
 
 use chronik_replication::RoleView;
