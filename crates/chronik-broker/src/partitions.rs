@@ -6,6 +6,7 @@
 mod metadata_queue;
 mod removal;
 mod set_aside;
+mod strays;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,8 @@ struct Removals {
     reassigned: BTreeSet<(TopicId, PartitionIndex)>,
     /// The topics whose deletion was replayed at startup, or arrived while the logs were being recovered.
     missed_deletions: BTreeSet<TopicId>,
+    /// The logs whose cleanup waits for their recovery.
+    unrecovered: BTreeSet<TopicPartition>,
 }
 
 /// Each request looks up its partitions here. Topic ids are random, so no client can choose colliding keys.
@@ -359,100 +362,6 @@ pub(crate) fn topic_of_log<'a>(
 }
 
 impl Partitions {
-    /// Handles the logs that the image does not assign to this broker. Called once at startup, before the first
-    /// request.
-    ///
-    /// | the log belongs to | action |
-    /// |---|---|
-    /// | a topic whose deletion preceded the broker's start; an operator may have put it back (MOVE-5) | renamed as stray |
-    /// | a partition that was reassigned away while this broker caught up with the metadata | set aside, and deleted |
-    /// | any other partition of other nodes, as in or after a forced recovery, whose metadata may be wrong | renamed as stray |
-    /// | an earlier topic with an existing name, or a partition that its topic does not have | renamed as stray |
-    /// | no known topic: this node may have lost its metadata, or an operator copied it there | left unchanged |
-    pub fn clean_up_stray_logs(&self) {
-        let (reassigned, deleted) = {
-            let mut removals = self.removals.lock();
-            removals.is_image_current = true;
-            (std::mem::take(&mut removals.reassigned), std::mem::take(&mut removals.missed_deletions))
-        };
-        let now = self.cluster.clock.now();
-        for topic_id in &deleted {
-            self.logs.discard_set_aside_of(*topic_id);
-        }
-        // These come first, so that a log whose recovery ends meanwhile is in at least one of the lists.
-        self.clean_up_unrecovered_logs(now, &reassigned);
-        for log in self.logs.logs() {
-            let name = log.topic_partition();
-            // Another thread may have set this log aside to open a new topic's partition with the same name.
-            let _changing = self.lock_changing();
-            if !self.logs.get(name).is_some_and(|found| Arc::ptr_eq(&found, &log)) {
-                continue;
-            }
-            let image = self.cluster.metadata.image();
-            if self.awaits_deletion(log.topic_id()) {
-                continue;
-            }
-            let owner = topic_of_log(&image, name, log.topic_id());
-            let state = owner.and_then(|topic| topic.partition(name.partition));
-            if state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id())) {
-                continue;
-            }
-            if let Some((topic, state)) = owner.zip(state)
-                && reassigned.contains(&(topic.id, name.partition))
-            {
-                self.remove_log(now, (topic.id, name), state, None);
-                continue;
-            }
-            if image.topic(&name.topic).is_none() && !deleted.contains(&log.topic_id()) {
-                if log.mark_unclaimed() {
-                    tracing::warn!(
-                        path = %log.path().display(),
-                        "this directory belongs to no known topic; it is left unchanged and may be deleted"
-                    );
-                }
-                continue;
-            }
-            if self.retire_stray(now, name) {
-                tracing::warn!(
-                    topic = &*name.topic,
-                    partition = name.partition.get(),
-                    "set aside the log of a partition that {}",
-                    if state.is_some() { "was reassigned to other nodes" } else { "no longer exists" }
-                );
-            }
-        }
-    }
-
-    /// Renames a log's directory to `…-stray`, and returns whether that succeeded.
-    fn retire_stray(&self, now: Now, name: &TopicPartition) -> bool {
-        let Err(error) = self.logs.retire_stray(now, name) else { return true };
-        let (topic, partition) = (&*name.topic, name.partition.get());
-        tracing::error!(topic, partition, "cannot set aside a log: {error}");
-        false
-    }
-
-    /// Removes or renames the unrecovered logs of other nodes' partitions. Only a broker with several directories
-    /// knows their topic ids.
-    fn clean_up_unrecovered_logs(&self, now: Now, reassigned: &BTreeSet<(TopicId, PartitionIndex)>) {
-        let failed: BTreeSet<TopicPartition> = self.logs.failed().into_iter().map(|(name, _)| name).collect();
-        for (name, topic_id, _) in
-            self.logs.impaired().into_iter().filter(|(name, _, _)| failed.contains(name))
-        {
-            let _changing = self.lock_changing();
-            let image = self.cluster.metadata.image();
-            // A log whose topic id is unknown is at most renamed.
-            let state = topic_of_log(&image, &name, topic_id).and_then(|it| it.partition(name.partition));
-            let Some(state) = state.filter(|state| !state.replicas.contains(&self.cluster.node_id())) else {
-                continue;
-            };
-            if reassigned.contains(&(topic_id, name.partition)) {
-                self.remove_log(now, (topic_id, &name), state, None);
-            } else {
-                self.retire_stray(now, &name);
-            }
-        }
-    }
-
     /// Updates a partition's role to the newest image. Returns false if that is postponed because another thread holds
     /// the partition. A disk failure is logged, and retried at the next replica check.
     pub(crate) fn refresh_role(&self, now: Now, partition: &Arc<Partition>) -> bool {
@@ -602,7 +511,7 @@ impl Partitions {
             self.delete_log(self.cluster.clock.now(), *found, &name);
             opened = open();
         }
-        // A full disk delayed this stray log's recovery until after the other stray logs were renamed.
+        // The log belongs to no known topic, and was left in place while no topic had its name.
         if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
             && self.removals.lock().is_image_current
             && image.topic_by_id(*found).is_none()

@@ -79,6 +79,7 @@ impl Node {
             }
             Task::Maintenance => {
                 let wanted = self.logs.maintain(now);
+                self.broker.partitions.clean_up_recovered_logs(now);
                 // Measure from the end of the run, so that slow maintenance still pauses between runs.
                 let ended = self.clock.now().monotonic;
                 Some(

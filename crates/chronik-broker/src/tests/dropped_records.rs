@@ -188,6 +188,22 @@ fn a_full_disk_keeps_a_removed_replica_while_too_few_others_are_in_sync() {
 }
 
 #[test]
+fn a_removed_replica_whose_recovery_waits_for_disk_space_is_set_aside_afterwards() {
+    let stopped = started().crash(Crash::Process);
+    stopped.disk.remove_file(&Path::new(LOG_DIR).join("shared-0/leader-epoch-checkpoint")).unwrap();
+    stopped.disk.disable_reservations();
+    stopped.disk.set_capacity_bytes(Some(stopped.disk.used_bytes()));
+    let fixture = stopped.start();
+    set_replicas(&fixture, &[2, 3], None);
+    fixture.broker.partitions.clean_up_stray_logs();
+    assert_eq!(fixture.broker.partitions.logs.failed().len(), 1);
+    fixture.disk.set_capacity_bytes(None);
+    fixture.run(Task::Maintenance);
+    assert!(fixture.broker.partitions.logs.logs().is_empty());
+    assert_eq!(list(&fixture).pop().map(|it| it.start_offset..it.end_offset), Some(0..6));
+}
+
+#[test]
 fn a_removed_replica_that_cannot_be_recovered_is_set_aside_too() {
     let stopped = started().shut_down();
     stopped.disk.inject(FaultRule::once(Operation::ReadDir, "shared-0", Fault::Io));
