@@ -26,10 +26,11 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    /// Whether the directory has no segment, as before a log's first batch.
+    /// Whether the directory has only the files that precede a log's first batch.
     pub(crate) fn is_unwritten(&self) -> bool {
         let entries = self.dir.disk.read_dir(&self.dir.partition_path(&self.partition));
-        entries.is_ok_and(|entries| entries.iter().all(|entry| names::parse_file(&entry.name).is_none()))
+        let has_no_records = |name: &str| names::is_partition_file(name) && names::parse_file(name).is_none();
+        entries.is_ok_and(|entries| entries.iter().all(|entry| has_no_records(&entry.name)))
     }
 
     /// Returns the topic id of an expected log whose directory has none of its files.
