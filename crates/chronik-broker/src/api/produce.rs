@@ -476,8 +476,8 @@ fn check(
     allowed?;
     // A deletion that began while the partition was being opened has found no log to seal.
     let latest = broker.cluster.metadata.image();
-    if let Some(topic) =
-        latest.topic_by_id(topic.id).filter(|_| latest.applied_index() != image.applied_index())
+    if latest.applied_index() != image.applied_index()
+        && let Some(topic) = latest.topic_by_id(topic.id)
     {
         chronik_controller::check(&latest, topic, operation)?;
     }
