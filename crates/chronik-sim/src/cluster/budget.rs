@@ -151,6 +151,10 @@ impl Node {
         self.damages.iter().any(|it| it.scope == Scope::Node)
     }
 
+    pub(super) fn has_lost_synced_data(&self) -> bool {
+        self.damages.iter().any(|it| it.scope != Scope::Unsynced)
+    }
+
     pub(super) fn has_flipped_batch(&self) -> bool {
         self.damages.iter().any(|it| it.is_in_batch)
     }

@@ -376,8 +376,8 @@ impl World {
                 |key: &_| world.checkers.partition_state(*key).is_some_and(|it| it.leader.is_none());
             world.missing.offline.iter().copied().filter(is_offline).collect()
         };
-        // Until a damaged node has registered again, it can become the only member of a new partition.
-        if !self.missing.offline.is_empty() || self.nodes.iter().any(Node::has_damaged_own_files) {
+        // Until a damaged node has registered again, it can become the only member of a partition.
+        if !self.missing.offline.is_empty() || self.nodes.iter().any(Node::has_lost_synced_data) {
             self.wait_until(CONVERGENCE_MS_MAX, "after files were damaged", Self::not_serving);
             self.follow_repairs();
         }

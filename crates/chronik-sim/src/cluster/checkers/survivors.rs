@@ -162,9 +162,9 @@ impl Checkers {
             } else {
                 // The record that has taken its offset may have been deleted since.
                 let is_taken = at_offset.contains_key(&offset)
-                    || writes
-                        .iter()
-                        .any(|(later, it)| it.offset == write.offset && call.end_ms < later.end_ms);
+                    || writes.iter().any(|(later, it)| {
+                        it.offset == write.offset && it.first != value && call.end_ms < later.end_ms
+                    });
                 let is_gap = offset < scan.offsets.end && !is_taken && !self.is_compacted;
                 (is_gap && !is_reported)
                     .then(|| format!("{value} is lost, and the gap at {offset} is not reported"))
