@@ -37,6 +37,7 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
         pytest.param("cluster --power-cuts --compacted", 6, 400, id="power-cuts"),
         pytest.param("cluster --slow-disks --streams", 6, 400, id="slow-disks"),
         pytest.param("cluster --pipelining --partial-failures", 4, 400, id="pipelining"),
+        pytest.param("cluster --liveness --shares", 6, 200, id="liveness"),
         pytest.param("cluster --sessions --tables", 6, 400, id="sessions"),
         pytest.param("cluster --new-addresses --cancels", 10, 400, id="moves", marks=pytest.mark.long),
         *(

@@ -11,6 +11,7 @@
 pub mod clock;
 pub mod cluster;
 pub mod consumer_groups;
+mod embedded;
 pub mod groups;
 mod harness;
 pub mod identity;

@@ -132,6 +132,9 @@ struct Arguments {
     /// Pipeline the first batches of new producers, on disks that are sometimes nearly full.
     #[arg(long)]
     pipelining: bool,
+    /// Add applications that pause, change subscriptions and use old timestamps, and check that none stalls.
+    #[arg(long)]
+    liveness: bool,
     /// Store and end console sessions, and take frequent metadata snapshots.
     #[arg(long)]
     sessions: bool,
@@ -236,6 +239,7 @@ impl Arguments {
                     slow_disks: self.slow_disks,
                     partial_failures: self.partial_failures,
                     pipelining: self.pipelining,
+                    liveness: self.liveness,
                     sessions: self.sessions,
                     is_traced,
                     ..Default::default()

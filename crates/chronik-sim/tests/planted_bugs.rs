@@ -170,6 +170,12 @@ planted_bug_tests! {
         detects_skipped_records_in_compacted_logs: SkipRecords breaks Skips "was skipped";
         detects_diverging_compacted_replicas: StoreOtherBytes breaks SameBytes "holds";
     }
+    with [liveness] {
+        detects_stalled_producers: StallProducers breaks Liveness "has not written";
+        detects_unassigned_new_partitions: IgnoreNewPartitions breaks Liveness "has not consumed";
+        detects_skipped_records_of_recreated_topics: KeepOldPositions breaks Liveness "has not consumed";
+        detects_expiry_of_used_offsets: ExpireUsedOffsets breaks Liveness "has expired";
+    }
     with [pipelining] {
         detects_overtaken_first_batches: ForgetRejectedBatches breaks Acknowledged "was acknowledged, but is missing";
     }

@@ -55,6 +55,7 @@ impl World {
         let set_up_ms = if self.plan.is_restored() { RESTORE_MS_MAX } else { SET_UP_MS_MAX };
         if !self.wait_until(set_up_ms, "the cluster did not start", Self::not_started)
             || self.plan.is_old && !self.grow_old()
+            || self.plan.checks_liveness && !self.pause_applications()
         {
             return;
         }
@@ -70,7 +71,10 @@ impl World {
         }
         self.heal();
         self.clients.iter_mut().for_each(Client::finish);
-        if !self.elect_if_offline() || !self.finish_operating() {
+        if !self.elect_if_offline()
+            || !self.finish_operating()
+            || self.plan.checks_liveness && !self.check_liveness()
+        {
             return;
         }
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
@@ -357,7 +361,8 @@ impl World {
                 | Client::Consumer(_)
                 | Client::ReadCommittedConsumer(_)
                 | Client::ShareConsumer(_)
-                | Client::ShareMonitor(_) => true,
+                | Client::ShareMonitor(_)
+                | Client::Script(_) => true,
             };
             if !is_idle {
                 return Some(format!("client {number} is waiting for responses"));

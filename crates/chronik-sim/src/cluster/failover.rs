@@ -50,6 +50,7 @@ pub(super) fn quiet() -> Plan {
         standing_period_ms: 30_000,
         has_sessions: false,
         has_pipelining: false,
+        checks_liveness: false,
         node_count: 3,
         bootstrap_count: 3,
         removal: None,

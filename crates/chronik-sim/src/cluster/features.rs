@@ -30,6 +30,9 @@ impl Options {
         for (is_on, percent) in choices {
             *is_on |= self.mixed && rng.chance(if is_dense { 85 } else { percent });
         }
+        if self.liveness {
+            (self.remote, self.link) = (false, false);
+        }
         if self.power_cuts {
             (self.remote, self.link, self.shares) = (false, false, false);
         }
@@ -68,16 +71,21 @@ impl Options {
             && self.mixed
             && !self.within_budget
             && self.faults.is_empty()
-            && !self.missing_files;
+            && !self.missing_files
+            && !self.liveness;
         // Histories with a bucket or a link choose such losses themselves, together with unclean elections.
         self.power_cuts &= !self.remote && !self.link && !self.shares;
+        // Their pause moves the wall clocks by more than a bucket or a link allows, and they need all their records.
+        self.liveness |= Rng::new(seed ^ 0x11fe_11fe).chance(60) && self.mixed && !self.old;
+        self.liveness &= !self.remote && !self.link && !self.power_cuts;
+        self.old &= !self.liveness;
     }
 }
 
 /// A feature's name, and whether a plan has it.
 type Feature = (&'static str, fn(&Plan) -> bool);
 
-const FEATURES: [Feature; 25] = [
+const FEATURES: [Feature; 26] = [
     ("transactions", |plan| 0 < plan.transactor_count),
     ("compaction", |plan| plan.is_compacted),
     ("classic group", |plan| 0 < plan.member_count),
@@ -103,6 +111,7 @@ const FEATURES: [Feature; 25] = [
     ("tables", |plan| plan.tables.is_some()),
     ("console sessions", |plan| plan.has_sessions),
     ("pipelining", |plan| plan.has_pipelining),
+    ("liveness", |plan| plan.checks_liveness),
 ];
 
 /// The number of histories with each feature.
@@ -157,6 +166,12 @@ mod tests {
             ("source truncation", "new addresses"),
             ("source truncation", "missing files"),
         ];
+        let (of_liveness, missing): (Vec<_>, Vec<_>) = missing.into_iter().partition(|it| it.1 == "liveness");
         assert_eq!(missing, excluded);
+        let of_liveness: Vec<_> = of_liveness.into_iter().map(|it| it.0).collect();
+        assert_eq!(
+            of_liveness.join(", "),
+            "bucket, tiering, restore, link, source with a bucket, destination with a bucket, source truncation, old, tables"
+        );
     }
 }

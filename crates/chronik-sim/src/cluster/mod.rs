@@ -38,6 +38,7 @@ mod features;
 mod final_reads;
 mod jobs;
 mod link;
+mod liveness;
 mod messages;
 mod missing_files;
 mod network;
@@ -144,6 +145,8 @@ pub struct Options {
     pub sessions: bool,
     /// Whether a producer pipelines its first batches, and disks are sometimes nearly full.
     pub pipelining: bool,
+    /// Whether to add the applications of the liveness check.
+    pub liveness: bool,
     /// The bug to plant.
     pub bug: Option<PlantedBug>,
     /// If set, only violations of this rule are reported, and the history continues after any others.

@@ -25,6 +25,7 @@ use super::effects::{
 };
 use super::jobs::Jobs;
 use super::link::NodeConnector;
+use super::liveness;
 use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
 use super::remote::{NodeBucket, Operator};
@@ -323,6 +324,11 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     };
     if let Some(remote) = &plan.remote {
         options.retention_check_interval_ms = remote.retention_check_ms;
+    }
+    if plan.checks_liveness {
+        options.retention_check_interval_ms = liveness::EXPIRY_CHECK_MS;
+        config.offsets_retention_check_interval_ms = liveness::EXPIRY_CHECK_MS;
+        config.offsets_retention_minutes = liveness::EXPIRY_MINUTES;
     }
     if plan.has_slow_disks {
         // Histories are too short, and their segments too small, to reach the defaults.

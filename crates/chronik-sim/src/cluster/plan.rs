@@ -151,6 +151,8 @@ pub(super) struct Plan {
     pub(super) has_sessions: bool,
     /// Whether a producer pipelines its first batches, and disks are sometimes nearly full.
     pub(super) has_pipelining: bool,
+    /// Whether the history has the applications of the liveness check.
+    pub(super) checks_liveness: bool,
     /// The number of nodes that bootstrap the cluster. The others join once the faults start.
     pub(super) bootstrap_count: usize,
     /// The node to decommission once the faults start.
@@ -267,6 +269,7 @@ impl Plan {
         plan.has_slow_disks = options.slow_disks;
         plan.has_sessions = options.sessions;
         plan.has_pipelining = options.pipelining;
+        plan.checks_liveness = options.liveness;
         if options.partial_failures {
             plan.add_partial_failures(seed);
         }
@@ -383,6 +386,7 @@ impl Plan {
             standing_period_ms: STANDING_PERIOD_MS,
             has_sessions: false,
             has_pipelining: false,
+            checks_liveness: false,
             bootstrap_count: node_count,
             removal,
             changes_addresses: aside.chance(NEW_ADDRESSES_PERCENT),

@@ -305,6 +305,14 @@ pub enum PlantedBug {
     DropAppendJobs,
     /// Some first batches of producers are rejected without their partition's knowledge, so later ones overtake them.
     ForgetRejectedBatches,
+    /// An application's producer never learns that its batches are stored.
+    StallProducers,
+    /// The leader of a classic group assigns only the first partition of each topic.
+    IgnoreNewPartitions,
+    /// A consumer keeps its position in a recreated topic.
+    KeepOldPositions,
+    /// A group's committed offsets are reported as missing.
+    ExpireUsedOffsets,
     /// One node is isolated from the start.
     StartIsolated,
     /// A network partition between two nodes never heals.
@@ -334,7 +342,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 139] = [
+    pub const ALL: [Self; 143] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -463,6 +471,10 @@ impl PlantedBug {
         Self::StopScrubbers,
         Self::DropAppendJobs,
         Self::ForgetRejectedBatches,
+        Self::StallProducers,
+        Self::IgnoreNewPartitions,
+        Self::KeepOldPositions,
+        Self::ExpireUsedOffsets,
         Self::StartIsolated,
         Self::NeverHeal,
         Self::CorruptDisks,

@@ -1,7 +1,9 @@
 //! The event loop: a queue of events in virtual time, and their effects on nodes and clients.
 
+use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -20,6 +22,7 @@ use super::effects::{Effect, Effects, Incarnation, PartitionUpdate, PeersUp, Tas
 use super::event::{Event, Scheduled};
 use super::faults::HOUR_MS;
 use super::link::{Link, SourceCall};
+use super::liveness;
 use super::messages::{LENGTH_BYTES, RECONNECT_MS};
 use super::missing_files::MissingFiles;
 use super::network::{Endpoint, Network, Port, Requester};
@@ -64,6 +67,7 @@ pub(super) struct World {
     pub(super) up: PeersUp,
     pub(super) effects: Effects,
     pub(super) clients: Vec<Client>,
+    pub(super) progress: Rc<RefCell<liveness::Progress>>,
     pub(super) checkers: Checkers,
     pub(super) trace: Trace,
     pub(super) hash: u64,
@@ -115,7 +119,11 @@ impl World {
     pub(super) fn new(seed: u64, plan: Plan, rng: Rng, bug: Option<PlantedBug>, is_traced: bool) -> Self {
         let now_ms = plan.start_ms();
         let shared_now_ms = Arc::new(AtomicU64::new(now_ms));
-        let clients = Client::all(seed, &plan, bug);
+        let mut clients = Client::all(seed, &plan, bug);
+        let progress = Rc::default();
+        if plan.checks_liveness {
+            clients.extend(liveness::clients(seed, bug, &progress));
+        }
         let network = Network::new(plan.network, plan.node_count, clients.len().max(1));
         let nodes: Vec<Node> =
             (0..plan.node_count).map(|position| Node::new(position, &shared_now_ms)).collect();
@@ -141,6 +149,7 @@ impl World {
             events_now: 0,
             effects: Effects::default(),
             clients,
+            progress,
             checkers: Checkers::default(),
             trace: Trace::new(is_traced),
             hash: 0,
@@ -166,11 +175,24 @@ impl World {
         if bug == Some(PlantedBug::StartIsolated) {
             world.isolate_forever(0);
         }
-        // In an old cluster, only the admin client runs until the logs are aged.
-        for client in 0..if world.plan.is_old { 1 } else { world.clients.len() } {
+        for node in world.nodes.iter().filter(|_| world.plan.checks_liveness) {
+            node.clock.off_by_ms.store(-liveness::PAUSE_MS, Ordering::Relaxed);
+        }
+        // Only the admin client runs until the logs are aged, or the applications' pause has ended.
+        for client in 0..if world.plan.is_old || world.plan.checks_liveness { 1 } else { world.clients.len() }
+        {
             world.at(now_ms + 100, Event::Wake { client });
         }
         world
+    }
+
+    /// Starts clients that have waited.
+    pub(super) fn start_clients(&mut self, is_chosen: impl Fn(&Client) -> bool) {
+        for client in 0..self.clients.len() {
+            if is_chosen(&self.clients[client]) {
+                self.at(self.now_ms, Event::Wake { client });
+            }
+        }
     }
 
     /// Tells the checkers what the plan allows.

@@ -38,7 +38,7 @@ pub(super) use remote::is_checkpoint;
 pub(super) use replicas::stored;
 pub(super) use shares::{Acknowledgement, Holder, ShareLeader};
 
-/// An invariant. C1 to C12 are defined here, and the other ids in `docs/ARCHITECTURE.md`.
+/// An invariant. C1 to C13 are defined here, and the other ids in `docs/ARCHITECTURE.md`.
 ///
 /// The first sixteen are the assertions of `chronik-history`, which defines them exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -195,6 +195,10 @@ pub enum Rule {
     /// up, and each context of the registry accepts a schema. Only replicas have a log, unless a power loss has left a
     /// deleted topic's log without its topic id. `convergence.rs` has the time limits.
     Convergence,
+    /// C13: soon after the faults, every producer writes, and every subscribed partition is consumed.
+    ///
+    /// A group skips no record, and keeps the offsets that it has used within their retention.
+    Liveness,
     /// C12: nothing panics, and no process exits unless a fault has hit it.
     Panic,
     /// No client receives a fatal error.
@@ -205,7 +209,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 63] = [
+    pub const ALL: [Self; 64] = [
         Self::Retries,
         Self::Sent,
         Self::Sequence,
@@ -266,6 +270,7 @@ impl Rule {
         Self::TableProgress,
         Self::Leadership,
         Self::Convergence,
+        Self::Liveness,
         Self::Panic,
         Self::Errors,
         Self::Defect,
@@ -325,6 +330,7 @@ impl Rule {
             Self::TableProgress => "TABLE progress",
             Self::Leadership => "LEAD",
             Self::Convergence | Self::Deadline => "C11",
+            Self::Liveness => "C13",
             Self::Panic => "C12",
             Self::Errors => "ERRORS",
             Self::Defect => "SIMULATION",

@@ -10,6 +10,7 @@ mod read_committed;
 mod registry;
 mod routing;
 mod scanner;
+mod script;
 mod share;
 mod transactor;
 
@@ -38,6 +39,7 @@ pub(super) use producer::Producer;
 pub(super) use read_committed::{ReadCommittedConsumer, visible_records};
 pub(super) use registry::RegistryClient;
 pub(super) use scanner::{Scanner, is_abort_marker};
+pub(super) use script::{Port, Script};
 pub(super) use share::{ShareConsumer, ShareMonitor};
 pub(super) use transactor::{OUTPUT_TOPIC, TIMEOUT_MS, Transactor};
 
@@ -192,6 +194,7 @@ pub(super) enum Client {
     ShareConsumer(ShareConsumer),
     ShareMonitor(ShareMonitor),
     Registry(RegistryClient),
+    Script(Script),
 }
 
 impl Client {
@@ -261,6 +264,7 @@ impl Client {
             Self::ShareConsumer(consumer) => consumer.wake(context),
             Self::ShareMonitor(monitor) => monitor.wake(context),
             Self::Registry(client) => client.wake(context),
+            Self::Script(script) => script.resume(context, None),
         }
     }
 
@@ -281,6 +285,7 @@ impl Client {
             Self::ShareConsumer(consumer) => consumer.on_response(context, token, received),
             Self::ShareMonitor(monitor) => monitor.on_response(context, received),
             Self::Registry(client) => client.on_response(context, received),
+            Self::Script(script) => script.resume(context, received),
         }
     }
 
@@ -312,7 +317,7 @@ impl Client {
             Self::ShareConsumer(consumer) => consumer.finish(),
             Self::ReadCommittedConsumer(reader) => reader.finish(),
             Self::Registry(client) => client.finish(),
-            Self::ShareMonitor(_) => {}
+            Self::ShareMonitor(_) | Self::Script(_) => {}
         }
     }
 }

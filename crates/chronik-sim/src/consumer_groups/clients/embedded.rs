@@ -5,13 +5,13 @@ use chronik_coordinator::Topics as _;
 use chronik_protocol::messages::join_group_response::JoinGroupResponseMember;
 use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, consumer_protocol_assignment,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
     consumer_protocol_subscription,
 };
-use chronik_protocol::wire::{Reader, Writer};
 
 use super::Member;
 use crate::consumer_groups::topics::{Image, Partition, Partitions, by_topic};
+use crate::embedded::{decode, encode};
 
 /// Encodes a member's subscription. A different `nonce` makes a classic group rebalance.
 pub(super) fn subscription(member: &Member, image: &Image, version: i16, nonce: u64) -> Bytes {
@@ -74,17 +74,4 @@ pub(super) fn assign(
 fn by_name(partitions: Partitions) -> impl Iterator<Item = (String, Vec<i32>)> {
     let named = |(topic_id, indexes)| (Partition { topic_id, index: 0 }.topic().to_owned(), indexes);
     by_topic(partitions).into_iter().map(named)
-}
-
-fn encode(message: &impl Message, version: i16) -> Bytes {
-    let mut writer = Writer::new();
-    writer.i16(version);
-    message.encode(&mut writer, version).expect("the client sets only the fields of its version");
-    writer.into_bytes()
-}
-
-fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
-    let mut reader = Reader::new(bytes);
-    let version = reader.i16().ok()?;
-    M::decode(&mut reader, version).ok()
 }
