@@ -508,7 +508,7 @@ settings! {
         "offset.metadata.max.bytes" offset_metadata_max_bytes: usize = "4096" in 0..=INT;
         /// How long an offset commit or another group request waits for its records to be replicated, in milliseconds.
         "offsets.commit.timeout.ms" offsets_commit_timeout_ms: u64 = "5000" in 1..=INT;
-        /// How long the offsets of a group are kept once it has no members, in minutes.
+        /// How long an offset is kept after its last commit and the group's last subscription to its topic, in minutes.
         "offsets.retention.minutes" offsets_retention_minutes: i32 = "10080" in 1..=INT;
         /// How often to check for expired offsets, in milliseconds.
         "offsets.retention.check.interval.ms" offsets_retention_check_interval_ms: u64 = "600000" in 1..=LONG;

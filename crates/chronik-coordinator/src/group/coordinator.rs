@@ -151,6 +151,7 @@ impl Coordinator for GroupCoordinator {
         self.schedule_expiry(now);
         for id in self.offsets.group_ids() {
             self.ensure_group(&id);
+            self.track_subscriptions(now, &id);
         }
         let mut env = env!(self, now, fx);
         for group in self.groups.values_mut() {
@@ -326,6 +327,7 @@ impl GroupCoordinator {
             let group = Arc::clone(change.group());
             self.apply(now, id, change, fx);
             self.update_usage(&group);
+            self.track_subscriptions(now, &group);
         }
         if let Some(group) = &pending.changes.modern_group {
             self.changes_committed(group, id);

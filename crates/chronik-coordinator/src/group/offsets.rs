@@ -91,10 +91,27 @@ impl Slot {
 /// Slots are boxed because a map allocates eleven values at a time, and many groups have few partitions of a topic.
 type Partitions = BTreeMap<i32, Box<Slot>>;
 
+/// A group's slots in one topic.
+#[derive(Clone, Debug, Default)]
+struct Topic {
+    partitions: Partitions,
+    subscription: Subscription,
+}
+
+/// What the coordinator has seen of a group's subscription to a topic. It is not stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Subscription {
+    /// The group is subscribed, or was not checked yet.
+    #[default]
+    Possible,
+    /// No member has been subscribed after this time.
+    Ended(TimestampMs),
+}
+
 /// Every slot of a shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offsets {
-    groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Partitions>>,
+    groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Topic>>,
     /// The slots in which a producer's transaction has an offset.
     open: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
     /// The memory of all slots, in bytes.
@@ -119,7 +136,7 @@ impl Offsets {
     }
 
     fn slot(&self, group: &str, topic: &str, partition: i32) -> Option<&Slot> {
-        self.groups.get(group)?.get(topic)?.get(&partition).map(Box::as_ref)
+        self.groups.get(group)?.get(topic)?.partitions.get(&partition).map(Box::as_ref)
     }
 
     fn slot_mut(&mut self, key: &OffsetKey) -> &mut Slot {
@@ -130,8 +147,8 @@ impl Offsets {
             self.usage.change(0, TOPIC_BYTES);
         }
         let topics = self.groups.get_mut(&key.group).expect("the group was inserted above");
-        let partitions = topics.get_mut(&key.topic).expect("the topic was inserted above");
-        partitions.entry(key.partition).or_insert_with(|| {
+        let topic = topics.get_mut(&key.topic).expect("the topic was inserted above");
+        topic.partitions.entry(key.partition).or_insert_with(|| {
             self.usage.change(0, key.slot_bytes());
             Box::default()
         })
@@ -154,7 +171,7 @@ impl Offsets {
 
     fn drop_if_vacant(&mut self, key: &OffsetKey) {
         let Some(topics) = self.groups.get_mut(&key.group) else { return };
-        let Some(partitions) = topics.get_mut(&key.topic) else { return };
+        let Some(Topic { partitions, .. }) = topics.get_mut(&key.topic) else { return };
         if partitions.get(&key.partition).is_some_and(|slot| slot.is_vacant()) {
             partitions.remove(&key.partition);
             self.usage.change(key.slot_bytes(), 0);
@@ -203,17 +220,30 @@ impl Offsets {
         &self,
         group: &str,
     ) -> impl Iterator<Item = (&Arc<str>, i32, Option<&CommittedOffset>, bool)> {
-        self.groups.get(group).into_iter().flatten().flat_map(|(topic, partitions)| {
+        self.groups.get(group).into_iter().flatten().flat_map(|(topic, Topic { partitions, .. })| {
             partitions
                 .iter()
                 .map(move |(partition, slot)| (topic, *partition, slot.committed.as_ref(), !slot.is_stable()))
         })
     }
 
+    /// The topics in which a group has a slot, each with the group's subscription.
+    pub(crate) fn subscriptions_mut(
+        &mut self,
+        group: &str,
+    ) -> impl Iterator<Item = (&Arc<str>, &mut Subscription)> {
+        self.groups.get_mut(group).into_iter().flatten().map(|(name, topic)| (name, &mut topic.subscription))
+    }
+
+    /// A group's subscription to a topic in which it has a slot.
+    pub(crate) fn subscription(&self, group: &str, topic: &str) -> Option<Subscription> {
+        Some(self.groups.get(group)?.get(topic)?.subscription)
+    }
+
     /// Every slot of the shard.
     pub(crate) fn keys(&self) -> impl Iterator<Item = OffsetKey> {
         self.groups.iter().flat_map(|(group, topics)| {
-            topics.iter().flat_map(move |(topic, partitions)| {
+            topics.iter().flat_map(move |(topic, Topic { partitions, .. })| {
                 partitions.keys().map(move |partition| OffsetKey {
                     group: Arc::clone(group),
                     topic: Arc::clone(topic),

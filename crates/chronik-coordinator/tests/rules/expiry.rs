@@ -169,3 +169,71 @@ fn large_expiry_is_split_into_batches() {
     harness.commit_all();
     assert_eq!(harness.state("g"), "Dead");
 }
+
+/// Detects this bug: an offset that was just reset, or committed by a consumer with manual assignment, expires because the
+/// group's last member left long ago.
+#[test]
+fn commit_to_an_empty_group_restarts_the_retention() {
+    let mut harness = Harness::new();
+    let members = harness.stable_group("g", 1);
+    harness.commit(&Commit { generation: 1, member_id: &members[0], offset: 5, ..Commit::default() });
+    harness.send_leave("g", &[(&members[0], None)]);
+    harness.advance(6 * DAY_MS);
+    harness.commit(&Commit { offset: 6, ..Commit::default() });
+    harness.advance(7 * DAY_MS - 1);
+    assert_eq!(harness.fetched("g", "t0", 0), 6);
+    harness.advance(600_000);
+    assert_eq!(harness.fetched("g", "t0", 0), -1);
+}
+
+#[test]
+fn own_retention_time_starts_when_the_subscription_ends() {
+    let mut harness = Harness::new();
+    let members = harness.stable_group("g", 1);
+    let own = Commit { api_version: 4, retention_ms: 3_600_000, offset: 5, ..Commit::default() };
+    harness.commit(&Commit { generation: 1, member_id: &members[0], ..own });
+    for _ in 0..1_000 {
+        harness.advance(9_000);
+        assert_eq!(harness.heartbeat("g", 1, &members[0]), ErrorCode::None);
+    }
+    harness.send_leave("g", &[(&members[0], None)]);
+    harness.advance(3_600_000 - 1);
+    assert_eq!(harness.fetched("g", "t0", 0), 5);
+    harness.advance(600_000);
+    assert_eq!(harness.fetched("g", "t0", 0), -1);
+}
+
+/// A later rebalance does not extend the retention.
+#[test]
+fn retention_of_a_dropped_topic_starts_when_its_subscription_ends() {
+    const TO_T1: &[u8] = b"\0\0\0\0\0\x01\0\x02t1\xff\xff\xff\xff";
+    for fails_over in [false, true] {
+        let mut harness = Harness::new();
+        let join = Join { session_timeout_ms: 1_800_000, ..Join::default() };
+        let (_, member) = harness.send_new(&join);
+        harness.advance(3_000);
+        harness.settle("g", 1, std::slice::from_ref(&member));
+        harness.commit(&Commit { generation: 1, member_id: &member, offset: 5, ..Commit::default() });
+        let pass_hours = |harness: &mut Harness, generation, count| {
+            for _ in 0..count * 3 {
+                harness.advance(1_200_000);
+                assert_eq!(harness.heartbeat("g", generation, &member), ErrorCode::None);
+            }
+        };
+        let rejoin = |harness: &mut Harness, generation| {
+            harness.send_join(&Join { member_id: &member, protocols: &[("range", TO_T1)], ..join.clone() });
+            harness.settle("g", generation, std::slice::from_ref(&member));
+        };
+        pass_hours(&mut harness, 1, 8 * 24);
+        rejoin(&mut harness, 2);
+        if fails_over {
+            harness.fail_over();
+        }
+        pass_hours(&mut harness, 2, 6 * 24);
+        rejoin(&mut harness, 3);
+        pass_hours(&mut harness, 3, 23);
+        assert_eq!(harness.fetched("g", "t0", 0), 5);
+        pass_hours(&mut harness, 3, 2);
+        assert_eq!(harness.fetched("g", "t0", 0), -1);
+    }
+}

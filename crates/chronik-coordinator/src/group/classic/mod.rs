@@ -88,8 +88,7 @@ pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     state: State,
     previous_state: State,
-    /// When the group entered this state. In the Empty state, offset retention counts from here. `None` for a group
-    /// that has only ever committed offsets.
+    /// When the group entered this state. `None` for a group that has only ever committed offsets.
     pub(crate) state_timestamp: Option<TimestampMs>,
     /// The same time on this coordinator's monotonic clock, or the load time if the state was loaded from the log.
     state_since: MonotonicMs,

@@ -43,6 +43,7 @@ impl GroupCoordinator {
                 ConsumerGroup::new(id.into())
             }
         };
+        group.assignment_timestamp = now.wall.get();
         group.unwritten.keys.extend([Key::Epoch, Key::TargetEpoch]);
         Ok(group)
     }

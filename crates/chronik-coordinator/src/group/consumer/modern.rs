@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::messages::OffsetCommitRequest;
-use chronik_types::{ErrorCode, Limit, MonotonicMs};
+use chronik_types::{ErrorCode, Limit, MonotonicMs, TimestampMs};
 
 use super::ConsumerGroup;
 use super::member::{MemberState, NAME_BYTES};
@@ -80,6 +80,10 @@ impl ModernGroup for ConsumerGroup {
     fn is_subscribed_to(&self, topic: &str) -> bool {
         let matches = |regex| self.resolutions.get(regex).is_none_or(|found| found.topics.contains(topic));
         self.named_topics.0.contains_key(topic) || self.regexes.0.keys().any(matches)
+    }
+
+    fn assignment_timestamp(&self) -> Option<TimestampMs> {
+        (self.assignment_epoch == self.epoch).then_some(TimestampMs(self.assignment_timestamp))
     }
 
     fn check_commit(

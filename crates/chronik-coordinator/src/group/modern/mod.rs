@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::messages::OffsetCommitRequest;
-use chronik_types::{ErrorCode, MonotonicMs, Now};
+use chronik_types::{ErrorCode, MonotonicMs, Now, TimestampMs};
 
 use crate::group::consumer::ConsumerGroup;
 use crate::group::coordinator::GroupCoordinator;
@@ -100,6 +100,8 @@ pub(crate) trait ModernGroup {
 
     /// Whether offsets of `topic` are in use.
     fn is_subscribed_to(&self, topic: &str) -> bool;
+    /// When the targets were computed, or the group became empty. `None` while a change waits for new targets.
+    fn assignment_timestamp(&self) -> Option<TimestampMs>;
     /// Validates a committer. `api_version` is that of `OffsetCommit`, or `None` in a transaction.
     fn check_commit(
         &self,

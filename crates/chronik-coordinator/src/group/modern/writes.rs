@@ -42,6 +42,9 @@ impl GroupCoordinator {
             self.timers.schedule(Timer::Rewrite { group: Arc::clone(id) }, now.monotonic.plus_ms(RETRY_MS));
         } else {
             let keys = self.take_changed_keys(id);
+            if keys.iter().any(|key| key.1 == Key::Epoch) {
+                self.track_subscriptions(now, id);
+            }
             let mut records: Vec<(TypedKey, Record)> = keys
                 .into_iter()
                 .filter_map(|key| self.record_of(id, &key).map(|record| (key, record)))

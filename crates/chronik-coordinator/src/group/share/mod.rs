@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::messages::OffsetCommitRequest;
-use chronik_types::{ErrorCode, Limit, MonotonicMs, TopicId, Usage};
+use chronik_types::{ErrorCode, Limit, MonotonicMs, TimestampMs, TopicId, Usage};
 
 use crate::group::assignor::Assignment;
 use crate::group::classic::{ACTIVE_GROUP_BYTES, member_bytes};
@@ -181,6 +181,10 @@ impl ModernGroup for ShareGroup {
 
     fn is_subscribed_to(&self, topic: &str) -> bool {
         self.named_topics.0.contains_key(topic)
+    }
+
+    fn assignment_timestamp(&self) -> Option<TimestampMs> {
+        (self.assignment_epoch == self.epoch).then_some(TimestampMs(self.assignment_timestamp))
     }
 
     /// A share group has no committed offsets.

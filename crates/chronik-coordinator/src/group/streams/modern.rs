@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::messages::OffsetCommitRequest;
-use chronik_types::{ErrorCode, Limit, MonotonicMs};
+use chronik_types::{ErrorCode, Limit, MonotonicMs, TimestampMs};
 
 use super::StreamsGroup;
 use super::topology::Topology;
@@ -85,6 +85,10 @@ impl ModernGroup for StreamsGroup {
 
     fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty() && self.topology.as_ref().is_some_and(|it| it.reader_of(topic).is_some())
+    }
+
+    fn assignment_timestamp(&self) -> Option<TimestampMs> {
+        (self.assignment_epoch == self.epoch).then_some(TimestampMs(self.assignment_timestamp))
     }
 
     fn check_commit(

@@ -53,7 +53,9 @@ impl StreamsGroup {
         self.unwritten.keys.insert(Key::Epoch);
         if self.is_empty() {
             // There is nothing to assign, and the next member does not wait for the assignment interval.
-            (self.assignment_epoch, self.assigned_at, self.assignment_timestamp) = (self.epoch, None, 0);
+            (self.assignment_epoch, self.assigned_at) = (self.epoch, None);
+            // The retention of the group's offsets counts from here.
+            self.assignment_timestamp = env.now.wall.get();
             self.unwritten.keys.insert(Key::TargetEpoch);
         }
     }

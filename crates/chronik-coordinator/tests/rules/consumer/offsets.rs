@@ -11,6 +11,8 @@ use chronik_protocol::messages::txn_offset_commit_request_v6::{
 use super::*;
 use crate::common::{Commit, TestTopics};
 
+const DAY_MS: u64 = 86_400_000;
+
 fn commit(member_id: &str, generation: i32, partition: i32) -> Commit<'_> {
     Commit { api_version: 9, member_id, generation, partition, offset: 7, ..Commit::default() }
 }
@@ -161,12 +163,53 @@ fn offsets_of_unsubscribed_topics_expire_and_then_the_empty_group() {
     for topic in ["t0", "t1"] {
         assert_eq!(group.commit(&Commit { topic, ..commit("a", 2, 0) }), ErrorCode::None);
     }
-    group.advance(8 * 86_400_000);
+    group.advance(8 * DAY_MS);
     assert_eq!(["t0", "t1"].map(|topic| group.fetched("g", topic, 0)), [7, -1]);
     group.call(&beat("a", -1)).unwrap();
-    group.advance(600_000);
+    group.advance(7 * DAY_MS + 600_000);
     assert_eq!((group.fetched("g", "t0", 0), group.listed()), (-1, None));
     group.assert_survives_failover();
+}
+
+/// Detects this bug: the offset of a quiet topic expires while its consumer restarts.
+#[test]
+fn retention_starts_when_the_last_subscriber_leaves() {
+    for (has_other_member, fails_over) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut group =
+            Group::with(Settings { group_consumer_session_timeout_ms: i32::MAX, ..Settings::default() });
+        group.call(&join("a")).unwrap();
+        assert_eq!(group.commit(&commit("a", 2, 0)), ErrorCode::None);
+        if has_other_member {
+            let mut other = join("b");
+            other.subscribed_topic_names = Some(vec!["t1".to_owned()]);
+            group.call(&other).unwrap();
+        }
+        group.advance(8 * DAY_MS);
+        group.call(&beat("a", -1)).unwrap();
+        if has_other_member {
+            group.call(&beat("b", 3)).unwrap();
+        }
+        group.advance(DAY_MS);
+        if fails_over {
+            group.fail_over();
+        }
+        group.advance(6 * DAY_MS - 1);
+        assert_eq!(group.fetched("g", "t0", 0), 7);
+        group.advance(600_000);
+        assert_eq!(group.fetched("g", "t0", 0), -1);
+    }
+}
+
+#[test]
+fn subscription_between_two_checks_restarts_the_retention() {
+    let mut group = Group::new();
+    group.commit(&Commit { offset: 7, ..Commit::default() });
+    for _ in 0..20 {
+        group.advance(DAY_MS);
+        group.call(&join("a")).unwrap();
+        group.call(&beat("a", -1)).unwrap();
+    }
+    assert_eq!(group.fetched("g", "t0", 0), 7);
 }
 
 #[test]

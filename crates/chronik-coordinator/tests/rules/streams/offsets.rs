@@ -116,7 +116,7 @@ fn classic_group_is_converted_only_when_empty_and_keeps_its_offsets() {
 }
 
 #[test]
-fn offsets_of_inputs_expire_only_when_the_group_is_empty() {
+fn retention_of_inputs_starts_when_the_group_becomes_empty() {
     let mut group = Group::new();
     (group.config.offsets_retention_minutes, group.config.offsets_retention_check_interval_ms) = (1, 1_000);
     group.config.group_streams_session_timeout_ms = 90_000;
@@ -129,6 +129,11 @@ fn offsets_of_inputs_expire_only_when_the_group_is_empty() {
     }
     group.advance(61_000);
     assert_eq!(["t0", "t1"].map(|topic| group.fetched("g", topic, 0)), [7, -1]);
-    group.advance(91_000);
+    // The member's session expires after 90 s.
+    group.advance(60_000);
+    group.fail_over();
+    group.advance(28_000);
+    assert_eq!(group.fetched("g", "t0", 0), 7);
+    group.advance(1_000);
     assert_eq!((group.listed().as_str(), group.config.limits.members.used()), ("", 0));
 }
