@@ -47,5 +47,9 @@ pub(crate) const DEPARTURE_MS_PER_MEMBER: u64 = 1;
 /// offsets. A librdkafka (2.16) consumer whose coordinator moves at that moment may stop fetching and heartbeating.
 pub(crate) const QUIESCENT_AFTER_MS: u64 = 2_000;
 
+/// How long the members of a classic group may take to notice a new partition, before the coordinator starts a rebalance. It
+/// exceeds the clients' default `metadata.max.age.ms`, because Java's leader assigns from its cached metadata.
+pub(crate) const UNASSIGNED_GRACE_MS: u64 = 360_000;
+
 /// The maximum length of a logged client reason. KIP-800 has clients truncate it to the same length.
 pub(crate) const REASON_CHARS_MAX: usize = 255;

@@ -23,9 +23,14 @@ impl GroupCoordinator {
             // Heartbeats succeed while the coordinator is loading; sessions start once the load completes.
             Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::None,
             Err(error) => error,
-            Ok(state) => {
+            Ok(mut state) => {
                 if let Some(group) = self.groups.get_mut(request.group_id.as_str()) {
-                    group.refresh_session(&mut env!(self, now, fx), &request.member_id);
+                    let mut env = env!(self, now, fx);
+                    group.refresh_session(&mut env, &request.member_id);
+                    if state == State::Stable {
+                        group.watch_topics(&mut env);
+                        state = group.state();
+                    }
                 }
                 match state {
                     State::PreparingRebalance => ErrorCode::RebalanceInProgress,

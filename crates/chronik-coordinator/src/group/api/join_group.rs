@@ -2,9 +2,9 @@
 //!
 //! From version 4, a dynamic member without an id receives one with `MEMBER_ID_REQUIRED` and must rejoin with it
 //! (KIP-394), so a client that never receives the response leaves no stale member behind. A static member (version 5,
-//! KIP-345) replaces the previous member with its instance id. If the group is Stable and its protocol does not change,
-//! the replacement needs no rebalance and takes effect once it is committed. Any other new member triggers a rebalance,
-//! and gets its response when the join phase ends.
+//! KIP-345) replaces the previous member with its instance id. If the group is Stable, and its protocol and assignment
+//! still fit, the replacement needs no rebalance and takes effect once it is committed. Any other new member triggers a
+//! rebalance, and gets its response when the join phase ends.
 
 use std::sync::Arc;
 
@@ -246,7 +246,13 @@ impl Join<'_> {
             State::PreparingRebalance => (RebalanceCause::Rejoined, String::new()),
             // The previous JoinGroup response may have been lost, and the generation is still current.
             State::CompletingRebalance if is_unchanged => return self.repeat(group, env),
-            State::Stable if is_unchanged && !group.is_leader(member_id) => return self.repeat(group, env),
+            // A follower may also rejoin because it has noticed a new partition.
+            State::Stable if is_unchanged && !group.is_leader(member_id) => {
+                let Some(trigger) = group.offer_partitions(&env.config.catalog) else {
+                    return self.repeat(group, env);
+                };
+                (trigger.cause, trigger.reason)
+            }
             State::Stable if group.is_leader(member_id) => {
                 (RebalanceCause::Rejoined, format!("leader {member_id} joined again"))
             }
@@ -311,6 +317,10 @@ impl Join<'_> {
         self.update(group, env, new_id);
         match group.state() {
             State::Stable if group.select_protocol() == group.protocol_name => {
+                if let Some(trigger) = group.check_restart(&env.config.catalog, &before, new_id) {
+                    group.prepare_rebalance(env, &trigger);
+                    return;
+                }
                 let record = group_metadata_record(group, &group.assignments());
                 let change = Change::Replaced {
                     group: Arc::clone(&group.id),

@@ -113,7 +113,7 @@ impl Group {
         // On overflow the generation restarts at 1, like that of a new group.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol_name = self.select_protocol();
-        self.subscribed_topics = self.compute_subscribed_topics();
+        self.update_subscribed_topics(&env.config.catalog);
         self.pending_sync.clear();
         if self.members.is_empty() {
             self.transition(env, State::Empty);

@@ -7,8 +7,8 @@
 //! | `PreparingRebalance` | the same, with no member left | Empty, generation + 1; the group's metadata is written |
 //! | `CompletingRebalance` | the leader's assignment is committed | Stable; parked `SyncGroup`s complete |
 //! | `CompletingRebalance` | a member joins, leaves, fails or does not sync in time; the assignment cannot be written | `PreparingRebalance`; parked `SyncGroup`s get `REBALANCE_IN_PROGRESS` |
-//! | Stable | a member joins, leaves, fails or does not sync in time; the leader rejoins; a member changes its metadata | `PreparingRebalance` |
-//! | Stable | a static member rejoins with a new id and the selected protocol is unchanged | Stable; the metadata is written |
+//! | Stable | a member joins, leaves, fails or does not sync in time; the leader rejoins; a member changes its metadata; a new partition is unassigned | `PreparingRebalance` |
+//! | Stable | a static member rejoins with a new id, and needs no other protocol or assignment | Stable; the metadata is written |
 //! | (none) | replay of metadata with members, or without | Stable, or Empty |
 //! | any | the shard is unloaded | (removed); parked requests get `NOT_COORDINATOR` |
 //! | Empty | `DeleteGroups`, or all offsets have expired | (removed), once the tombstone is committed |
@@ -22,6 +22,7 @@ mod departures;
 mod join_phase;
 mod member;
 mod subscription;
+mod unassigned;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,7 @@ use chronik_types::{ErrorCode, MonotonicMs, TimestampMs};
 use departures::Departures;
 pub(crate) use member::{Member, Protocol};
 pub(crate) use subscription::CONSUMER_PROTOCOL_TYPE;
+use unassigned::{Offered, TopicWatch};
 use usage::GroupUsage;
 pub(crate) use usage::{ACTIVE_GROUP_BYTES, member_bytes, protocols_bytes};
 
@@ -104,7 +106,8 @@ pub(crate) struct Group {
     /// Members of this generation that have not synced yet.
     pending_sync: BTreeSet<Arc<str>>,
     /// The topics that the members subscribe to. Known once a generation of consumers has started.
-    subscribed_topics: Option<BTreeSet<String>>,
+    subscribed_topics: Option<BTreeMap<String, Offered>>,
+    topic_watch: TopicWatch,
     awaiting_join_count: usize,
     initial_delay: Option<InitialDelay>,
     new_member_added: bool,
@@ -135,6 +138,7 @@ impl Group {
             pending_members: BTreeSet::new(),
             pending_sync: BTreeSet::new(),
             subscribed_topics: None,
+            topic_watch: TopicWatch::default(),
             awaiting_join_count: 0,
             initial_delay: None,
             new_member_added: false,
@@ -259,7 +263,7 @@ impl Group {
     /// use.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
-            Some(topics) => topics.contains(topic),
+            Some(topics) => topics.contains_key(topic),
             None => self.uses_consumer_protocol(),
         }
     }
@@ -321,19 +325,15 @@ impl Group {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.to_owned())
     }
 
-    fn compute_subscribed_topics(&self) -> Option<BTreeSet<String>> {
+    fn compute_subscribed_topics(&self) -> Option<BTreeMap<String, Offered>> {
         if !self.uses_consumer_protocol() {
             return None;
         }
         let mut topics = BTreeSet::new();
-        if self.members.is_empty() {
-            return Some(topics);
-        }
-        let protocol_name = self.protocol_name.as_deref()?;
         for member in self.members() {
-            subscription::read_topics(&member.metadata(protocol_name), &mut topics)?;
+            subscription::read_topics(&member.metadata(self.protocol_name.as_deref()?), &mut topics)?;
         }
-        Some(topics)
+        Some(topics.into_iter().map(|name| (name, None)).collect())
     }
 
     // --- membership -------------------------------------------------------------------------------------------

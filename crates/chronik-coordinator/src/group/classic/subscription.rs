@@ -1,7 +1,7 @@
 //! Parses the topics from a consumer's subscription.
 //!
-//! Member metadata is otherwise opaque to the coordinator, but `OffsetDelete` and offset expiry must keep the offsets
-//! of subscribed topics. All versions of the consumer protocol start with the same fields.
+//! `OffsetDelete` and offset expiry must keep the offsets of subscribed topics, and their partitions must be assigned. All
+//! versions of the consumer protocol start with the same fields.
 
 use std::collections::BTreeSet;
 

@@ -63,7 +63,7 @@ impl Group {
         let members: u64 = self.members().map(total_bytes).sum();
         let pending = self.usage.pending_bytes;
         let topics: usize =
-            self.subscribed_topics.iter().flatten().map(|topic| ITEM_BYTES + topic.len()).sum();
+            self.subscribed_topics.iter().flatten().map(|(topic, _)| ITEM_BYTES + topic.len()).sum();
         let base = if self.members.is_empty() { 0 } else { ACTIVE_GROUP_BYTES };
         let GroupUsage { count, members: bytes, .. } = &mut self.usage;
         count.attach(&limits.groups);

@@ -21,7 +21,7 @@ pub(super) struct Subscription {
 }
 
 /// Reads a message after its version. A newer version only adds fields at the end.
-fn read<M: Message>(bytes: &Bytes) -> Option<M> {
+pub(crate) fn read<M: Message>(bytes: &Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok()?;
     M::decode(&mut reader, version.min(M::MAX_VERSION)).ok()

@@ -12,7 +12,7 @@
 mod classic_members;
 mod commits;
 mod convert;
-mod embedded;
+pub(crate) mod embedded;
 mod heartbeat;
 pub(crate) mod member;
 mod modern;

@@ -7,6 +7,7 @@ mod migration;
 mod offsets;
 mod storage;
 mod subscriptions;
+mod unassigned;
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};

@@ -94,10 +94,6 @@ impl Classic {
         self.must_rejoin = false;
         self.joined_with = (image.clone(), member.subscription.clone());
         let metadata = embedded::subscription(member, image, self.subscription_version, self.nonce);
-        // A classic group does not rebalance for a replaced static member, even if its subscription is new.
-        if member.instance_id.is_some() && member.id.is_empty() {
-            self.force_rebalance();
-        }
         let protocol =
             |name: &str| JoinGroupRequestProtocol { name: name.to_owned(), metadata: metadata.clone() };
         let request = JoinGroupRequest {

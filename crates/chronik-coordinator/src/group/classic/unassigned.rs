@@ -1,0 +1,141 @@
+//! Finds the changes for which a stable group of consumers needs a rebalance that none of its members would start (ADR 108).
+//!
+//! Kafka leaves this to the group leader. But some leaders watch only their own topics, some watch none, and a static member
+//! that restarts does not know what has changed meanwhile.
+//!
+//! An assignor may leave partitions unassigned on purpose. So the group remembers the partitions that it has *offered* to its
+//! leader, and rebalances for each other one at most once. That is not stored: a new coordinator offers them again.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use chronik_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use chronik_types::log_event::RebalanceCause;
+use chronik_types::{MonotonicMs, TopicId};
+
+use super::{Group, Member, subscription};
+use crate::group::catalog::SharedCatalog;
+use crate::group::config::UNASSIGNED_GRACE_MS;
+use crate::group::consumer::embedded::read;
+use crate::group::env::Env;
+use crate::group::rebalance::Trigger;
+
+/// The id and partition count of a subscribed topic, as far as it was offered to the leader.
+pub(super) type Offered = Option<(TopicId, i32)>;
+
+/// The checks that heartbeats have made in this generation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TopicWatch {
+    /// The catalog version of the last check.
+    version: Option<u64>,
+    /// The end of the time in which members may react to a new partition themselves.
+    deadline: Option<MonotonicMs>,
+}
+
+impl Group {
+    /// Reads the subscriptions of a new generation. The topics that are new to the group count as offered.
+    pub(super) fn update_subscribed_topics(&mut self, catalog: &SharedCatalog) {
+        let before = self.subscribed_topics.take().unwrap_or_default();
+        self.subscribed_topics = self.compute_subscribed_topics();
+        for (name, offered) in self.subscribed_topics.iter_mut().flatten() {
+            *offered = before.get(name).copied().unwrap_or_else(|| catalog.topic(name));
+        }
+        self.topic_watch = TopicWatch::default();
+    }
+
+    /// Starts a rebalance if a new partition has stayed unassigned. Call this for each heartbeat in the Stable state.
+    pub(crate) fn watch_topics(&mut self, env: &mut Env<'_>) {
+        let (catalog, now) = (&env.config.catalog, env.now.monotonic);
+        if let Some(deadline) = self.topic_watch.deadline {
+            if deadline <= now {
+                self.topic_watch.deadline = None;
+                if let Some(trigger) = self.offer_partitions(catalog) {
+                    self.prepare_rebalance(env, &trigger);
+                }
+            }
+            return;
+        }
+        let version = catalog.version();
+        if self.topic_watch.version.replace(version) != Some(version) {
+            if self.find_new_partition(catalog).is_some() {
+                self.topic_watch.deadline = Some(now.plus_ms(UNASSIGNED_GRACE_MS));
+            } else {
+                self.mark_offered(catalog);
+            }
+        }
+    }
+
+    /// Marks all partitions as offered. Returns the reason to rebalance if a new one is unassigned.
+    pub(crate) fn offer_partitions(&mut self, catalog: &SharedCatalog) -> Option<Trigger> {
+        let reason = self
+            .find_new_partition(catalog)
+            .map(|(topic, index)| format!("no member is assigned {topic}-{index}"));
+        self.mark_offered(catalog);
+        reason.map(|reason| Trigger::new(RebalanceCause::Other, reason))
+    }
+
+    /// The reason to rebalance after the static member `before` has restarted as `id`, if there is one. Other metadata, such as
+    /// an assignor's user data, changes with every restart.
+    pub(crate) fn check_restart(
+        &mut self,
+        catalog: &SharedCatalog,
+        before: &Member,
+        id: &str,
+    ) -> Option<Trigger> {
+        self.subscribed_topics.as_ref()?;
+        let protocol_name = self.protocol_name.as_deref()?;
+        let (old, new) = (before.metadata(protocol_name), self.member(id)?.metadata(protocol_name));
+        let change = if topics_of(&old) != topics_of(&new) {
+            "with other topics"
+        } else if self.has_unreleased_partition(&old) {
+            "before it released its revoked partitions"
+        } else {
+            return self.offer_partitions(catalog);
+        };
+        Some(Trigger::new(RebalanceCause::Subscription, format!("static member {id} restarted {change}")))
+    }
+
+    /// Whether a cooperative assignor withholds a partition until the owner with this subscription rejoins (KIP-429).
+    fn has_unreleased_partition(&self, subscription: &Bytes) -> bool {
+        let owned = read::<ConsumerProtocolSubscription>(subscription).unwrap_or_default().owned_partitions;
+        let topics = owned.iter().filter(|it| self.is_subscribed_to(&it.topic));
+        self.find_unassigned(topics.flat_map(|it| it.partitions.iter().map(|index| (&*it.topic, *index))))
+            .is_some()
+    }
+
+    /// An unassigned partition that was not offered.
+    fn find_new_partition(&self, catalog: &SharedCatalog) -> Option<(&str, i32)> {
+        let new = self.subscribed_topics.iter().flatten().filter_map(|(name, offered)| {
+            let (id, count) = catalog.topic(name)?;
+            let first = offered.filter(|(offered_id, _)| *offered_id == id).map_or(0, |(_, count)| count);
+            Some((first..count).map(|index| (name.as_str(), index)))
+        });
+        self.find_unassigned(new.flatten())
+    }
+
+    /// The first of `partitions` that no member is assigned. `None` if an assignment is unreadable.
+    fn find_unassigned<'a>(
+        &self,
+        partitions: impl Iterator<Item = (&'a str, i32)>,
+    ) -> Option<(&'a str, i32)> {
+        let mut partitions = partitions.peekable();
+        partitions.peek()?;
+        let assignments = self.members().map(|member| &member.assignment).filter(|bytes| !bytes.is_empty());
+        let assignments: Vec<ConsumerProtocolAssignment> = assignments.map(read).collect::<Option<_>>()?;
+        let topics = assignments.iter().flat_map(|assignment| &assignment.assigned_partitions);
+        let assigned: BTreeSet<(&str, i32)> =
+            topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic.as_str(), *index))).collect();
+        partitions.find(|partition| !assigned.contains(partition))
+    }
+
+    fn mark_offered(&mut self, catalog: &SharedCatalog) {
+        for (name, offered) in self.subscribed_topics.iter_mut().flatten() {
+            *offered = catalog.topic(name);
+        }
+    }
+}
+
+fn topics_of(subscription: &[u8]) -> Option<BTreeSet<String>> {
+    let mut topics = BTreeSet::new();
+    subscription::read_topics(subscription, &mut topics).map(|()| topics)
+}
