@@ -1,8 +1,10 @@
-//! The `groups` check: finds groups with lag but no members, offsets outside the log, idle or stalled consumers, and
-//! repeated or stalled rebalances.
+//! The `groups` check: finds groups with lag but no members, offsets outside the log, unassigned partitions, idle or
+//! stalled consumers, and repeated or stalled rebalances.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use chronik_types::TopicPartition;
 use chronik_types::log_event::RebalanceCause;
 
 use super::{Finding, Subject, retention, streams};
@@ -82,13 +84,15 @@ pub(super) fn check_offsets(snapshot: &Snapshot) -> Vec<Finding> {
     named.chain(others).collect()
 }
 
-/// Reports active groups with idle or stalled members.
+/// Reports active groups with unassigned partitions, or idle or stalled members.
 pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The members of a share group share partitions, and its start offset trails the records that they acknowledge.
     for group in snapshot.groups.groups.iter().filter(|group| !group.members.is_empty() && !group.is_share())
     {
         let id = &group.id;
+        findings
+            .extend(second.groups.get(id).and_then(|later| unassigned_partitions(snapshot, group, later)));
         let idle = group.members.iter().filter(|member| member.is_idle()).count();
         // In some groups, such as Kafka Connect's, no member ever has partitions.
         if group.state == "Stable" && idle > 0 && idle < group.members.len() {
@@ -120,6 +124,24 @@ pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec
         }
     }
     findings
+}
+
+/// Reports the partitions that a stable classic group subscribes to, but has not assigned in either sample.
+fn unassigned_partitions(snapshot: &Snapshot, first: &Group, later: &Group) -> Option<Finding> {
+    let members = first.members.iter().chain(&later.members);
+    let assigned: BTreeSet<&TopicPartition> = members.flat_map(|member| &member.partitions).collect();
+    let names = first.classic_topics.intersection(&later.classic_topics);
+    let topics = names.filter_map(|name| snapshot.layout.topics.get_key_value(name.as_str()));
+    let partitions = topics.flat_map(|(name, topic)| {
+        topic.partitions.iter().map(|it| TopicPartition::new(Arc::clone(name), it.index))
+    });
+    let unassigned: Vec<_> = partitions.filter(|id| !assigned.contains(id)).collect();
+    (!unassigned.is_empty()).then(|| {
+        let sentence = format!("no member of {} is assigned {}", first.id, abbreviated_list(&unassigned));
+        let advice = "start a rebalance by adding a consumer; if that does not help, check the assignor, and that every \
+                      member may describe all topics of the group";
+        Finding::warning(CHECK, sentence).advise(advice).about(Subject::Group(first.id.clone()))
+    })
 }
 
 /// Reports groups that rebalance repeatedly or do not finish a rebalance, and members that block a revocation.

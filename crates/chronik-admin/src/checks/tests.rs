@@ -379,6 +379,24 @@ fn share_and_streams_groups_are_not_stalled_by_an_unchanged_offset() {
 }
 
 #[test]
+fn partition_that_is_unassigned_in_both_samples_is_reported() {
+    let group = |partitions| {
+        let members = vec![Member { partitions, ..Member::default() }];
+        let classic_topics = ["orders", "missing"].map(str::to_owned).into();
+        vec![Group { id: "billing".into(), members, classic_topics, ..Group::default() }]
+    };
+    let mut snapshot = cluster(&[1], &["orders 1 1/1"]);
+    snapshot.groups.groups = group(Vec::new());
+    let run = |later| {
+        let mut second = SecondSample::default();
+        second.groups.groups = later;
+        messages(groups::check_consumers(&snapshot, &second))
+    };
+    assert_eq!(run(group(Vec::new())), ["no member of billing is assigned orders-0"]);
+    assert_eq!([run(group(vec![orders(0)])), run(Vec::new())], [[""; 0]; 2]);
+}
+
+#[test]
 fn unknown_lag_of_share_groups_is_a_note() {
     let mut snapshot = Snapshot::default();
     snapshot.groups.groups = vec![Group { offsets_error: Some("timed out".into()), ..Group::default() }; 2];

@@ -10,6 +10,7 @@ use chronik_protocol::messages::{
 };
 use chronik_types::ErrorCode;
 
+use super::members::subscribed;
 use super::{CLASSIC, CONSUMER, Group, Member, SHARE, STREAMS, Topology};
 use crate::error::{reason, to_error};
 
@@ -161,6 +162,9 @@ fn classic(group: describe_groups_response::DescribedGroup) -> (String, Descript
             state: group.group_state,
             kind: CLASSIC.to_owned(),
             assignor: Some(group.protocol_data).filter(|name| !name.is_empty()),
+            classic_topics: (group.members.iter().filter(|_| group.protocol_type == CONSUMER))
+                .flat_map(|member| subscribed(&member.member_metadata))
+                .collect(),
             members: group.members.into_iter().map(Member::classic).collect(),
             ..Group::default()
         }),

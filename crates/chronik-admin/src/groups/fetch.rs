@@ -44,6 +44,8 @@ pub struct Group {
     pub assignment_epoch: Option<i32>,
     /// The group's members.
     pub members: Vec<Member>,
+    /// The topics that the members of a stable classic group of consumers subscribe to.
+    pub classic_topics: BTreeSet<String>,
     /// The reason why the members are unknown, such as a missing ACL on one of their topics.
     pub members_error: Option<String>,
     /// The committed offsets, or the start offsets of a share group. `None` if they could not be fetched.

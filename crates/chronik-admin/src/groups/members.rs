@@ -8,7 +8,7 @@ use chronik_protocol::messages::consumer_group_describe_response::{Assignment, M
 use chronik_protocol::messages::describe_groups_response::DescribedGroupMember;
 use chronik_protocol::messages::share_group_describe_response::Member as ShareMember;
 use chronik_protocol::messages::streams_group_describe_response_v1::Member as DescribedStreamsMember;
-use chronik_protocol::messages::{ConsumerProtocolAssignment, Message as _};
+use chronik_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message};
 use chronik_protocol::wire::Reader;
 use chronik_types::TopicPartition;
 use serde::{Serialize, Serializer};
@@ -187,11 +187,20 @@ fn without_slash(host: String) -> String {
 
 /// Decodes an assignment in the standard consumer protocol. Returns no partitions for any other format.
 pub(crate) fn assigned(assignment: &Bytes) -> Vec<TopicPartition> {
-    let mut reader = Reader::new(assignment);
-    let Ok(version) = reader.i16() else { return Vec::new() };
-    let version = version.min(ConsumerProtocolAssignment::MAX_VERSION);
-    let Ok(assignment) = ConsumerProtocolAssignment::decode(&mut reader, version) else { return Vec::new() };
-    assignment.assigned_partitions.into_iter().flat_map(|it| of_topic(it.topic, it.partitions)).collect()
+    let topics =
+        read_embedded::<ConsumerProtocolAssignment>(assignment).unwrap_or_default().assigned_partitions;
+    topics.into_iter().flat_map(|it| of_topic(it.topic, it.partitions)).collect()
+}
+
+/// Decodes a subscription in the standard consumer protocol. Returns no topics for any other format.
+pub(super) fn subscribed(metadata: &Bytes) -> Vec<String> {
+    read_embedded::<ConsumerProtocolSubscription>(metadata).unwrap_or_default().topics
+}
+
+fn read_embedded<M: Message>(bytes: &Bytes) -> Option<M> {
+    let mut reader = Reader::new(bytes);
+    let version = reader.i16().ok()?;
+    M::decode(&mut reader, version.min(M::MAX_VERSION)).ok()
 }
 
 #[cfg(test)]
