@@ -82,10 +82,14 @@ impl ShareStates {
         self.shards.all_led(&self.partitions, now);
     }
 
-    /// The stored states, without their batches, of the share partitions that this broker coordinates.
+    /// The stored states, without their batches, of the share partitions that this broker coordinates. The most recently
+    /// updated come first.
     pub fn summaries(&self) -> Vec<(SharePartitionId, ShareState)> {
         let now = self.partitions.cluster.clock.now();
-        self.shards.all().iter().flat_map(|shard| shard.read(now, ShareCoordinator::summaries)).collect()
+        let mut summaries: Vec<_> =
+            self.shards.all().iter().flat_map(|shard| shard.read(now, ShareCoordinator::summaries)).collect();
+        summaries.sort_by_key(|(.., updated_at)| std::cmp::Reverse(*updated_at));
+        summaries.into_iter().map(|(id, state, _)| (id, state)).collect()
     }
 
     /// The shard of a partition of `__share_group_state`, if this broker leads it.

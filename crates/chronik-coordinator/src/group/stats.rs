@@ -1,10 +1,15 @@
 //! Group statistics for metrics: members and committed offsets.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_types::TimestampMs;
+
+use crate::group::classic::Group;
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::modern::{GroupType, ModernGroup as _};
+use crate::group::offsets::Subscription;
 
 /// A snapshot of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,17 +18,17 @@ pub struct GroupStats {
     pub state: &'static str,
     /// The number of members.
     pub member_count: usize,
-    /// The offsets that it has committed, by topic and partition.
-    pub offsets: Vec<(Arc<str>, i32, i64)>,
+    /// The topics that it consumes or has offsets for, each with the offsets that `OffsetFetch` returns, by partition.
+    pub topics: BTreeMap<Arc<str>, BTreeMap<i32, i64>>,
 }
 
-/// The groups with the lowest ids, over any number of shards. The others are only counted.
+/// The most recently used groups, over any number of shards. The others are only counted.
 #[derive(Debug)]
 pub struct FirstGroups {
     count_max: usize,
     id_bytes_max: usize,
-    /// The snapshots, by id.
-    pub groups: BTreeMap<Arc<str>, GroupStats>,
+    /// The snapshots, by time of last use and id. Groups with members come first.
+    pub groups: BTreeMap<(Reverse<TimestampMs>, Arc<str>), GroupStats>,
     /// The number of all groups.
     pub total_count: usize,
 }
@@ -63,17 +68,41 @@ impl GroupCoordinator {
             if into.id_bytes_max < id.len() {
                 continue;
             }
+            let last_use = if member_count == 0 { self.last_use(id) } else { TimestampMs(i64::MAX) };
+            let rank = (Reverse(last_use), Arc::clone(id));
             if into.count_max <= into.groups.len() {
                 match into.groups.last_entry() {
-                    Some(last) if id < last.key() => drop(last.remove()),
-                    _ => break,
+                    Some(last) if rank < *last.key() => drop(last.remove()),
+                    _ => continue,
                 }
             }
-            let offsets = self.offsets.of_group(id).filter_map(|(topic, partition, committed, _)| {
-                Some((Arc::clone(topic), partition, committed?.offset))
-            });
-            into.groups
-                .insert(Arc::clone(id), GroupStats { state, member_count, offsets: offsets.collect() });
+            into.groups.insert(rank, GroupStats { state, member_count, topics: self.topic_stats(id) });
         }
+    }
+
+    /// When a group without members last committed an offset, or ended a subscription.
+    fn last_use(&self, id: &str) -> TimestampMs {
+        let uses = self.offsets.of_group(id).filter_map(|(topic, _, committed, _)| {
+            Some(match self.offsets.subscription(id, topic)? {
+                Subscription::Ended(ended_at) => ended_at.max(committed?.commit_timestamp),
+                Subscription::Possible => committed?.commit_timestamp,
+            })
+        });
+        uses.max().unwrap_or(TimestampMs::NONE)
+    }
+
+    fn topic_stats(&self, id: &str) -> BTreeMap<Arc<str>, BTreeMap<i32, i64>> {
+        let catalog = &self.config.catalog;
+        let subscribed =
+            self.groups.get(id).map(Group::topics).or_else(|| Some(self.modern.get(id)?.topics()));
+        let existing = subscribed.into_iter().flatten().filter(|name| catalog.topic(name).is_some());
+        let mut topics: BTreeMap<Arc<str>, BTreeMap<i32, i64>> =
+            existing.map(|name| (name.into(), BTreeMap::new())).collect();
+        for (topic, index, committed, _) in self.offsets.of_group(id) {
+            if let Some(offset) = committed.and_then(|committed| self.position(id, topic, index, committed)) {
+                topics.entry(Arc::clone(topic)).or_default().insert(index, offset);
+            }
+        }
+        topics
     }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use chronik_config::{Settings, deref_to_settings};
 use chronik_protocol::records::EndTxnMarker;
 use chronik_share::{SharePartitionId, ShareState};
-use chronik_types::{ErrorCode, MonotonicMs, Now, Offset};
+use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, TimestampMs};
 
 use crate::group::SharedCatalog;
 use crate::restored::RestoredEnds;
@@ -168,11 +168,14 @@ impl Coordinator for ShareCoordinator {
         fx
     }
 
-    fn committed(&mut self, _now: Now, write: WriteId, first_offset: Offset) -> Effects<StateResult> {
+    fn committed(&mut self, now: Now, write: WriteId, first_offset: Offset) -> Effects<StateResult> {
         let mut fx = Effects::default();
         if let Some(pending) = self.writes.pending.remove(&write) {
             let (id, change) = pending.changes;
             self.end_write(&id, write);
+            if let (Change::Update(_), Some((stored, _))) = (&change, self.states.get_mut(&id)) {
+                stored.updated_at = now.wall;
+            }
             self.apply(first_offset, id, change);
             fx.completions = pending.held;
         }
@@ -230,9 +233,12 @@ impl Coordinator for ShareCoordinator {
 }
 
 impl ShareCoordinator {
-    /// The committed states, without their batches.
-    pub fn summaries(&self) -> Vec<(SharePartitionId, ShareState)> {
-        self.states.iter().map(|(id, (stored, _))| (id.clone(), stored.state.summary())).collect()
+    /// The committed states, without their batches, each with the time of its last known update.
+    pub fn summaries(&self) -> Vec<(SharePartitionId, ShareState, TimestampMs)> {
+        self.states
+            .iter()
+            .map(|(id, (stored, _))| (id.clone(), stored.state.summary(), stored.updated_at))
+            .collect()
     }
 
     /// The start offsets of the share partitions of some topics. `None` if they are not loaded.

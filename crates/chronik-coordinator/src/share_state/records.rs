@@ -7,7 +7,7 @@ use chronik_protocol::messages::{
 };
 use chronik_protocol::wire::{DecodeError, Reader};
 use chronik_share::{NO_EPOCH, NO_START_OFFSET, SharePartitionId, ShareState, StateBatch, convert_batches};
-use chronik_types::Now;
+use chronik_types::{Now, TimestampMs};
 
 use crate::group::encode;
 use crate::runtime::Record;
@@ -24,6 +24,8 @@ pub(crate) struct Stored {
     pub(super) snapshot_epoch: i32,
     /// The number of updates since the snapshot.
     pub(super) update_count: u32,
+    /// When this coordinator last committed an update, or else the time of the initialization. It is not stored.
+    pub(super) updated_at: TimestampMs,
     create_timestamp: i64,
     write_timestamp: i64,
 }
@@ -59,6 +61,7 @@ impl Stored {
             state,
             snapshot_epoch,
             update_count: 0,
+            updated_at: now.wall,
             create_timestamp: timestamp,
             write_timestamp: timestamp,
         }
@@ -133,6 +136,7 @@ pub(super) fn read(record: &Record) -> Result<Option<(SharePartitionId, Change)>
                 state,
                 snapshot_epoch,
                 update_count: 0,
+                updated_at: TimestampMs(create_timestamp),
                 create_timestamp,
                 write_timestamp,
             })

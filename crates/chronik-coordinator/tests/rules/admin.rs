@@ -155,7 +155,7 @@ fn stats_report_members_and_offsets() {
     let groups: Vec<_> = first
         .groups
         .iter()
-        .map(|(id, group)| (&**id, group.state, group.member_count, group.offsets.len()))
+        .map(|((_, id), group)| (&**id, group.state, group.member_count, group.topics.len()))
         .collect();
     assert_eq!(groups, [("a", "Stable", 2, 0), ("b", "Empty", 0, 1)]);
     drop(harness.coordinator.unload());
@@ -173,6 +173,21 @@ fn stats_keep_the_first_groups_of_all_shards_and_count_the_others() {
         }
         harness.coordinator.add_group_stats(&mut first);
     }
-    let ids: Vec<&str> = first.groups.keys().map(|id| &**id).collect();
+    let ids: Vec<&str> = first.groups.keys().map(|(_, id)| &**id).collect();
     assert_eq!((ids, first.total_count), (vec!["a", "b", "c"], 8));
+}
+
+#[test]
+fn stats_prefer_groups_with_members_and_then_recently_used_ones() {
+    let mut harness = Harness::new();
+    for group in ["a", "b", "x"] {
+        harness.advance(1_000);
+        harness.commit(&Commit { group, ..Commit::default() });
+    }
+    let members = harness.stable_group("a", 1);
+    harness.send_leave("a", &[(&members[0], None)]);
+    harness.stable_group("z", 1);
+    let mut first = FirstGroups::new(3, 1);
+    harness.coordinator.add_group_stats(&mut first);
+    assert_eq!(first.groups.keys().map(|(_, id)| &**id).collect::<Vec<_>>(), ["z", "a", "x"]);
 }

@@ -1,16 +1,15 @@
 //! Consumer group metrics, reported by each group's coordinator: members, committed offsets and lag.
 //!
-//! Lag is a partition's high watermark minus the committed offset. If this node has no replica, the value comes from
-//! the leader (`bounds.rs`); unknown values are omitted and counted. A partition without a committed offset has no lag,
-//! because a consumer may start at either end. If the group has offsets for other partitions of the topic, its records
-//! are reported in a separate metric.
+//! Lag is a partition's high watermark minus the committed offset. If this node has no in-sync replica, the value comes
+//! from the leader (`bounds.rs`); unknown values are omitted and counted. A partition without a committed offset has no lag,
+//! because a consumer may start at either end. Its records are reported in a separate metric.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use chronik_broker::PartitionBounds;
-use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage};
 use chronik_types::{PartitionIndex, TopicPartition};
 
 use super::NodeSources;
@@ -32,11 +31,16 @@ struct OffsetRow {
     lag: Option<i64>,
 }
 
-/// The records of a topic in the partitions for which a group has no committed offset.
-struct UncommittedRow {
+/// A group's sums over all partitions of a topic, including those without an `OffsetRow`.
+struct TopicRow {
     group: Arc<str>,
     topic: Arc<str>,
-    record_count: i64,
+    /// `None` if the group has no committed offset.
+    offset: Option<i64>,
+    /// `None` if the group has no committed offset, or the lag of a partition is unknown.
+    lag: Option<i64>,
+    /// The records in the partitions without a committed offset, if there are such partitions.
+    uncommitted: Option<i64>,
 }
 
 /// The group data of one scrape.
@@ -44,7 +48,7 @@ struct UncommittedRow {
 struct Rows {
     groups: Vec<GroupRow>,
     offsets: Vec<OffsetRow>,
-    uncommitted: Vec<UncommittedRow>,
+    topics: Vec<TopicRow>,
 }
 
 /// The sources of partition bounds.
@@ -54,17 +58,20 @@ struct Sources<'a> {
     remote: &'a RemoteBounds,
 }
 
-/// The partitions that have no replica on this node, in topics that the reported groups consume.
+/// Whether this node knows a partition's bounds. A replica that is out of sync would understate the lag.
+pub(super) fn has_bounds(node: &NodeSources, state: &PartitionImage) -> bool {
+    state.isr.contains(&node.broker.cluster.node_id())
+}
+
+/// The partitions whose bounds their leaders must report, in topics that the reported groups consume.
 pub(super) fn remote_partitions(node: &NodeSources, limits: &SeriesLimits) -> BTreeSet<TopicPartition> {
     let image = node.metadata.image();
-    let own = node.broker.cluster.node_id();
     let first = node.broker.groups.stats(limits.groups_max, limits.label_bytes_max);
-    let offsets = first.groups.into_values().flat_map(|group| group.offsets);
-    let topics: BTreeSet<Arc<str>> = offsets.map(|(topic, _, _)| topic).collect();
-    let mut found = BTreeSet::new();
-    for topic in topics.iter().filter_map(|name| image.topic(name)) {
+    let (mut seen, mut found) = (BTreeSet::new(), BTreeSet::new());
+    let names = first.groups.values().flat_map(|group| group.topics.keys()).filter(|name| seen.insert(*name));
+    for topic in names.filter_map(|name| image.topic(name)) {
         for (partition, state) in topic.partitions() {
-            if found.len() < limits.group_partitions_max && !state.replicas.contains(&own) {
+            if found.len() < limits.group_partitions_max && !has_bounds(node, state) {
                 found.insert(TopicPartition { topic: Arc::clone(&topic.name), partition });
             }
         }
@@ -80,8 +87,7 @@ pub(super) fn collect(
     omitted: &mut Omitted,
 ) -> fmt::Result {
     let image = node.metadata.image();
-    let Rows { groups, offsets, uncommitted } =
-        rows(&Sources { node, image: &image, remote }, limits, omitted);
+    let Rows { groups, offsets, topics } = rows(&Sources { node, image: &image, remote }, limits, omitted);
     into.gauges("kafka_consumergroup_members", "Members of a group.", |sample| {
         for row in &groups {
             sample(&[("consumergroup", &row.group)], row.member_count)?;
@@ -112,26 +118,22 @@ pub(super) fn collect(
         into,
         "kafka_consumergroup_current_offset_sum",
         "The sum of a group's committed offsets over a topic.",
-        &offsets,
-        |row| Some(row.offset),
+        &topics,
+        |row| row.offset,
     )?;
     by_topic(
         into,
         "kafka_consumergroup_lag_sum",
         "Records of a topic that a group has not committed yet.",
-        &offsets,
+        &topics,
         |row| row.lag,
     )?;
-    into.gauges(
+    by_topic(
+        into,
         "chronik_consumergroup_uncommitted_records",
-        "Records in partitions without a committed offset, in topics for which the group has other committed \
-         offsets.",
-        |sample| {
-            for row in &uncommitted {
-                sample(&[("consumergroup", &row.group), ("topic", &row.topic)], row.record_count)?;
-            }
-            Ok(())
-        },
+        "Records in the partitions of a group's topic that have no committed offset.",
+        &topics,
+        |row| row.uncommitted,
     )
 }
 
@@ -141,23 +143,36 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
 
     let mut rows = Rows::default();
     let (mut offset_count, mut unknown_count) = (0, 0);
-    for (id, group) in first.groups {
-        offset_count += group.offsets.len();
-        for committed in group.offsets.chunk_by(|(one, ..), (other, ..)| one == other) {
-            let (uncommitted, unknown) = sources.uncommitted(&id, committed);
-            rows.uncommitted.extend(uncommitted);
-            unknown_count += unknown;
-        }
-        for (topic, partition, offset) in group.offsets {
-            if limits.group_partitions_max <= rows.offsets.len() {
-                break;
+    for ((_, id), group) in first.groups {
+        for (topic, committed) in group.topics {
+            offset_count += committed.len();
+            if limits.group_partitions_max <= rows.topics.len() {
+                continue;
             }
-            let name = TopicPartition { topic: Arc::clone(&topic), partition: PartitionIndex(partition) };
-            let bounds = sources.bounds(&name);
-            let lag = bounds.map(|bounds| bounds.high_watermark.saturating_sub(offset).max(0));
-            unknown_count += usize::from(lag.is_none());
-            let group = Arc::clone(&id);
-            rows.offsets.push(OffsetRow { group, topic, partition: partition.to_string(), offset, lag });
+            let mut lags = Vec::with_capacity(committed.len());
+            for (&partition, &offset) in &committed {
+                let name = TopicPartition { topic: Arc::clone(&topic), partition: PartitionIndex(partition) };
+                let lag =
+                    sources.bounds(&name).map(|bounds| bounds.high_watermark.saturating_sub(offset).max(0));
+                lags.extend(lag);
+                if rows.offsets.len() < limits.group_partitions_max {
+                    let (group, partition) = (Arc::clone(&id), partition.to_string());
+                    rows.offsets.push(OffsetRow { group, topic: name.topic, partition, offset, lag });
+                }
+            }
+            let (uncommitted, unknown) = sources.uncommitted(&topic, &committed);
+            unknown_count += unknown + committed.len() - lags.len();
+            rows.topics.push(TopicRow {
+                group: Arc::clone(&id),
+                topic,
+                offset: committed.values().copied().reduce(i64::saturating_add),
+                lag: lags
+                    .iter()
+                    .copied()
+                    .reduce(i64::saturating_add)
+                    .filter(|_| lags.len() == committed.len()),
+                uncommitted,
+            });
         }
         rows.groups.push(GroupRow { group: id, state: group.state, member_count: group.member_count });
     }
@@ -180,7 +195,7 @@ impl Sources<'_> {
     /// The start offset and high watermark of a partition, if known.
     fn bounds(&self, name: &TopicPartition) -> Option<PartitionBounds> {
         let state = self.image.partition(name)?;
-        if !state.replicas.contains(&self.node.broker.cluster.node_id()) {
+        if !has_bounds(self.node, state) {
             return self.remote.get(name);
         }
         // A partition without a log has never been written to.
@@ -193,18 +208,13 @@ impl Sources<'_> {
 
     /// Sums the records in the partitions of a topic that are not in `committed`, if there are any. Also returns the
     /// number of those partitions whose bounds are unknown.
-    fn uncommitted(
-        &self,
-        group: &Arc<str>,
-        committed: &[(Arc<str>, i32, i64)],
-    ) -> (Option<UncommittedRow>, usize) {
-        let topic = committed.first().and_then(|(topic, ..)| self.image.topic(topic));
-        let Some(topic) = topic.filter(|topic| committed.len() < topic.partition_count()) else {
+    fn uncommitted(&self, topic: &str, committed: &BTreeMap<i32, i64>) -> (Option<i64>, usize) {
+        let Some(topic) = self.image.topic(topic).filter(|topic| committed.len() < topic.partition_count())
+        else {
             return (None, 0);
         };
         let (mut record_count, mut unknown_count) = (0_i64, 0);
-        let committed: BTreeSet<i32> = committed.iter().map(|(_, partition, _)| *partition).collect();
-        for (partition, _) in topic.partitions().filter(|(index, _)| !committed.contains(&index.get())) {
+        for (partition, _) in topic.partitions().filter(|(index, _)| !committed.contains_key(&index.get())) {
             match self.bounds(&TopicPartition { topic: Arc::clone(&topic.name), partition }) {
                 Some(PartitionBounds { log_start_offset, high_watermark }) => {
                     let records = high_watermark.saturating_sub(log_start_offset).max(0);
@@ -213,8 +223,7 @@ impl Sources<'_> {
                 None => unknown_count += 1,
             }
         }
-        let row = UncommittedRow { group: Arc::clone(group), topic: Arc::clone(&topic.name), record_count };
-        (Some(row), unknown_count)
+        (Some(record_count), unknown_count)
     }
 }
 
@@ -239,23 +248,17 @@ fn by_partition(
     })
 }
 
-/// Writes one sum per group and topic. Their rows must be adjacent.
 fn by_topic(
     into: &mut Exposition<'_>,
     name: &str,
     help: &str,
-    rows: &[OffsetRow],
-    value: impl Fn(&OffsetRow) -> Option<i64>,
+    rows: &[TopicRow],
+    value: impl Fn(&TopicRow) -> Option<i64>,
 ) -> fmt::Result {
     into.gauges(name, help, |sample| {
-        for chunk in rows.chunk_by(|one, other| one.group == other.group && one.topic == other.topic) {
-            let Some(first) = chunk.first() else { continue };
-            let known: Vec<i64> = chunk.iter().filter_map(&value).collect();
-            if known.is_empty() {
-                continue;
-            }
-            let sum = known.iter().fold(0_i64, |sum, value| sum.saturating_add(*value));
-            sample(&[("consumergroup", &first.group), ("topic", &first.topic)], sum)?;
+        for row in rows {
+            let Some(value) = value(row) else { continue };
+            sample(&[("consumergroup", &row.group), ("topic", &row.topic)], value)?;
         }
         Ok(())
     })

@@ -5,8 +5,8 @@ use std::fmt;
 
 use super::exposition::Exposition;
 
-/// Limits for one scrape. The names that sort last are omitted, so that every scrape has the same series.
-/// `chronik_metrics_omitted` counts them.
+/// Limits for one scrape. The names that sort last are omitted, so that every scrape has the same series; among groups,
+/// those that were unused for longest. `chronik_metrics_omitted` counts them.
 #[derive(Clone, Debug)]
 pub struct SeriesLimits {
     /// Topics with series of their own: 9 series each.

@@ -13,7 +13,7 @@ use chronik_types::TopicPartition;
 use super::NodeSources;
 use super::bounds::RemoteBounds;
 use super::exposition::Exposition;
-use super::groups::partition_bounds;
+use super::groups::{has_bounds, partition_bounds};
 use super::rows::{Omitted, SeriesLimits};
 
 /// A share partition's group, topic and partition, and a value.
@@ -23,12 +23,12 @@ fn name_of(image: &MetadataImage, id: &SharePartitionId) -> Option<TopicPartitio
     Some(TopicPartition::new(Arc::clone(&image.topic_by_id(id.topic_id)?.name), id.index))
 }
 
-/// The partitions whose share state this node coordinates, and of which it has no replica.
+/// The partitions whose share state this node coordinates, and whose bounds their leaders must report.
 pub(super) fn remote_partitions(node: &NodeSources, limits: &SeriesLimits) -> Vec<TopicPartition> {
-    let (image, own) = (node.metadata.image(), node.broker.cluster.node_id());
+    let image = node.metadata.image();
     let summaries = node.broker.share_states.summaries();
     let names = summaries.iter().take(limits.group_partitions_max).filter_map(|(id, _)| name_of(&image, id));
-    names.filter(|name| image.partition(name).is_some_and(|state| !state.replicas.contains(&own))).collect()
+    names.filter(|name| image.partition(name).is_some_and(|state| !has_bounds(node, state))).collect()
 }
 
 pub(super) fn collect(
@@ -39,7 +39,9 @@ pub(super) fn collect(
     omitted: &mut Omitted,
 ) -> fmt::Result {
     let (image, stats) = (node.metadata.image(), node.broker.shares.stats());
-    let (sizes, summaries) = (node.broker.groups.share_group_sizes(), node.broker.share_states.summaries());
+    let (mut sizes, summaries) =
+        (node.broker.groups.share_group_sizes(), node.broker.share_states.summaries());
+    sizes.sort_by_key(|(_, member_count)| *member_count == 0);
     let row_counts = [sizes.len(), summaries.len(), stats.in_flight.len()];
     let rows_max = limits.group_partitions_max;
     omitted.add("share_partition", row_counts.iter().map(|count| count.saturating_sub(rows_max)).sum());

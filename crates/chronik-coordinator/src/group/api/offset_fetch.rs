@@ -148,6 +148,19 @@ impl GroupCoordinator {
         OffsetFetchResponseTopics { topic_id: requested.topic_id, partitions, name: requested.name.clone() }
     }
 
+    /// The offset at which a consumer would continue, if `committed` gives it one.
+    pub(crate) fn position(
+        &self,
+        group: &str,
+        topic: &str,
+        index: i32,
+        committed: &CommittedOffset,
+    ) -> Option<i64> {
+        let offset = self.raise_restored(group, topic, found(index, committed)).committed_offset;
+        let topic_id = self.config.catalog.topic(topic).map(|(id, _)| id);
+        (0 <= offset && is_of_topic(committed, topic_id)).then_some(offset)
+    }
+
     /// Raises an offset from before a restore to the log start offset. A restore rewinds groups, and a consumer below
     /// the start would reset to the end by default. Retention may pass the offset even after the coordinator has loaded.
     fn raise_restored(

@@ -259,6 +259,11 @@ impl Group {
         self.subscribed_topics.is_some()
     }
 
+    /// The subscribed topics, as far as they are known.
+    pub(crate) fn topics(&self) -> Vec<&str> {
+        self.subscribed_topics.iter().flatten().map(|(name, _)| name.as_str()).collect()
+    }
+
     /// Whether offsets of `topic` are in use. If the consumers' subscriptions are unreadable, all topics count as in
     /// use.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {

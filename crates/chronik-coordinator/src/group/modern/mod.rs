@@ -100,6 +100,8 @@ pub(crate) trait ModernGroup {
 
     /// Whether offsets of `topic` are in use.
     fn is_subscribed_to(&self, topic: &str) -> bool;
+    /// The topics that the group consumes.
+    fn topics(&self) -> Vec<&str>;
     /// When the targets were computed, or the group became empty. `None` while a change waits for new targets.
     fn assignment_timestamp(&self) -> Option<TimestampMs>;
     /// Validates a committer. `api_version` is that of `OffsetCommit`, or `None` in a transaction.

@@ -183,6 +183,10 @@ impl ModernGroup for ShareGroup {
         self.named_topics.0.contains_key(topic)
     }
 
+    fn topics(&self) -> Vec<&str> {
+        self.topics.keys().map(|name| &**name).collect()
+    }
+
     fn assignment_timestamp(&self) -> Option<TimestampMs> {
         (self.assignment_epoch == self.epoch).then_some(TimestampMs(self.assignment_timestamp))
     }

@@ -87,6 +87,10 @@ impl ModernGroup for StreamsGroup {
         !self.is_empty() && self.topology.as_ref().is_some_and(|it| it.reader_of(topic).is_some())
     }
 
+    fn topics(&self) -> Vec<&str> {
+        self.topology.iter().flat_map(Topology::input_topics).collect()
+    }
+
     fn assignment_timestamp(&self) -> Option<TimestampMs> {
         (self.assignment_epoch == self.epoch).then_some(TimestampMs(self.assignment_timestamp))
     }

@@ -144,6 +144,10 @@ impl Topology {
         self.record.subtopologies.get(*self.readers.get(topic)?)
     }
 
+    pub(super) fn input_topics(&self) -> impl Iterator<Item = &str> {
+        self.readers.keys().map(String::as_str)
+    }
+
     pub(super) fn subtopology(&self, id: &Arc<str>) -> Option<&Subtopology> {
         let subtopologies = &self.record.subtopologies;
         let at = subtopologies.binary_search_by_key(&id_order(id), |it| id_order(&it.subtopology_id));

@@ -237,3 +237,19 @@ fn classic_describe_names_the_other_type() {
     assert_eq!(error(described.error_code), ErrorCode::GroupIdNotFound);
     assert_eq!(described.error_message.unwrap(), "Group g is not a classic group.");
 }
+
+#[test]
+fn stats_have_the_subscribed_topics_and_only_the_offsets_that_a_consumer_would_use() {
+    let mut group = Group::of_two();
+    let offset_count = |group: &Group| {
+        let mut first = chronik_coordinator::FirstGroups::new(1, 1);
+        group.coordinator.add_group_stats(&mut first);
+        first.groups.pop_first().unwrap().1.topics["t0"].len()
+    };
+    assert_eq!(offset_count(&group), 0);
+    group.commit(&commit("a", 3, 0));
+    group.commit(&Commit { offset: -1, ..commit("a", 3, 1) });
+    assert_eq!(offset_count(&group), 1);
+    group.set_topic("t0", TopicId(77), 4);
+    assert_eq!(offset_count(&group), 0);
+}

@@ -260,3 +260,17 @@ fn the_snapshot_epoch_wraps_while_writes_are_in_flight() {
     shard.reload();
     assert_eq!(shard.read(0), Ok((0, vec![1, 2, 3, 4, 5])));
 }
+
+/// Metrics list the partitions in use first, so the snapshots that pruning renews must not count.
+#[test]
+fn summaries_have_the_time_of_the_last_update() {
+    let mut shard = Shard::new();
+    shard.now.wall.0 = 1_000;
+    shard.call(1, &write(0, 0, &[])).unwrap();
+    shard.call(1, &write(0, 5, &[])).unwrap();
+    shard.now.wall.0 = 2_000;
+    shard.prune();
+    shard.prune();
+    let times: Vec<_> = shard.coordinator.summaries().iter().map(|(.., at)| at.get()).collect();
+    assert_eq!(times, [0, 1_000]);
+}
