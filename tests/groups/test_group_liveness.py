@@ -15,10 +15,12 @@ from confluent_kafka import Consumer, TopicPartition
 from consumers import close_consumer
 from group_client import OFFSET_COMMIT, on_coordinator
 from kafka.coordinator.assignors.range import RangePartitionAssignor
+from streams_application import ALL_TASKS, PARTITIONS, RESUME_TIMEOUT_S, Jvm, compile_instances
 
 import wire
 from cluster import Cluster, await_leader, create_assigned_topic, create_topics, eventually, grow_topic, reassign
 from kafka_python_join import resume_join
+from prerequisites import jars
 
 pytestmark = [pytest.mark.suite("groups-liveness", processes=3), pytest.mark.full, pytest.mark.chronik_only]
 
@@ -188,6 +190,39 @@ def test_restart_of_a_static_member_rebalances_only_for_a_change(site: Site, con
 
     restart("b", ["first", "second"])
     site.await_assigned(3, *members.values())
+
+
+@pytest.mark.needs("streams")
+@pytest.mark.heavy
+def test_rolling_restart_of_static_streams_instances_causes_no_rebalance(site: Site, tmp_path: Path) -> None:
+    site.create(**{"counter-input": PARTITIONS, "counter-output": PARTITIONS})
+    compile_instances(jars("streams"), tmp_path)
+    jvms: dict[str, Jvm] = {}
+
+    def start(name: str) -> None:
+        jvms[name] = Jvm(f"{jars('streams')}/*:{tmp_path}", tmp_path / f"{name}.log")
+        configs = [f"bootstrap.servers={site.node.bootstrap}", "application.id=counter", "group.protocol=classic"]
+        configs += [f"group.instance.id={name}", f"state.dir={tmp_path / name}", "session.timeout.ms=300000"]
+        jvms[name].send("start", name, *configs)
+
+    def are_all_tasks_running() -> bool:
+        latest = [{event.detail: event.name for event in jvm.events} for jvm in jvms.values()]
+        running = [[task for task, name in events.items() if name == "opened"] for events in latest]
+        return all(running) and sorted(task for tasks in running for task in tasks) == sorted(ALL_TASKS)
+
+    try:
+        for name in ("a", "b"):
+            start(name)
+        eventually("both instances run tasks", are_all_tasks_running, RESUME_TIMEOUT_S)
+        before = site.rebalance_count()
+        for name in ("a", "b"):
+            jvms[name].kill()
+            start(name)
+            eventually(f"{name} runs its tasks again", are_all_tasks_running, RESUME_TIMEOUT_S)
+        assert site.rebalance_count() == before
+    finally:
+        for jvm in jvms.values():
+            jvm.kill()
 
 
 def test_static_member_gets_a_partition_that_was_added_during_its_restart(site: Site) -> None:
