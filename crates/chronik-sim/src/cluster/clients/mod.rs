@@ -29,11 +29,12 @@ use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
 use crate::rng::Rng;
 use crate::trace::Trace;
-use heartbeat::{HeartbeatMember, Protocol};
+use heartbeat::HeartbeatMember;
 
 pub(super) use admin::Admin;
 pub(super) use committer::Committer;
 pub(super) use consumer::Consumer;
+pub(super) use heartbeat::Protocol;
 pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, POLITE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
 pub(super) use producer::Producer;
 pub(super) use read_committed::{ReadCommittedConsumer, visible_records};

@@ -14,12 +14,13 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
-use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
+use chronik_protocol::messages::{MetadataRequest, MetadataResponse, OffsetCommitResponse};
 use chronik_types::TopicId;
 
 use super::checkers::{PartitionKey, Rule};
-use super::clients::{Client, Port, Script};
+use super::clients::{Client, GROUP, Port, Protocol, Script};
 use super::convergence::SET_UP_MS_MAX;
+use super::direct::{self, commit};
 use super::faults::HOUR_MS;
 use super::planted_bugs::PlantedBug;
 use super::world::World;
@@ -167,9 +168,29 @@ impl World {
                 return false;
             }
         }
+        self.keep_other_groups();
         self.progress.borrow_mut().phase = Phase::Faults;
         self.start_clients(|client| !matches!(client, Client::Script(_) | Client::Admin(_)));
         true
+    }
+
+    /// Gives the groups of the other clients an offset. An expiry check deletes an empty group without any, and its epochs
+    /// would start again.
+    fn keep_other_groups(&mut self) {
+        for group in [GROUP, Protocol::Consumer.group(), Protocol::Streams.group()] {
+            let request = commit(group, &[((TOPICS[1].to_owned(), 0), 0)].into());
+            let committed = self.retry(|world| {
+                let coordinator = world.coordinator();
+                let slot = world.submit(coordinator, direct::VERSION, &request);
+                let response: OffsetCommitResponse = world.response(&slot, direct::VERSION)?;
+                let is_stored =
+                    response.topics.iter().flat_map(|it| &it.partitions).all(|it| it.error_code == 0);
+                if is_stored { Ok(()) } else { Err(format!("{response:?}")) }
+            });
+            if let Err(text) = committed {
+                self.checkers.report(Rule::Convergence, format!("before the faults: {text}"));
+            }
+        }
     }
 
     /// Checks C13. Returns whether the history should continue.

@@ -19,7 +19,7 @@ use crate::cluster::network::Response;
 use crate::cluster::planted_bugs::PlantedBug;
 use protocol::Heartbeat;
 
-pub(super) use protocol::Protocol;
+pub(in crate::cluster) use protocol::Protocol;
 
 const TOPIC: &str = "kept";
 /// The first version of `OffsetCommit` and `OffsetFetch` with member epochs.

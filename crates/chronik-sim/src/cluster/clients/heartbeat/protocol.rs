@@ -34,7 +34,7 @@ pub(super) struct Heartbeat {
 }
 
 impl Protocol {
-    pub(super) fn group(self) -> &'static str {
+    pub(in crate::cluster) fn group(self) -> &'static str {
         match self {
             Self::Consumer => "consumers",
             Self::Streams => "streams",
