@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use chronik_types::{LeaderEpoch, Offset, TimestampMs};
 use smallvec::SmallVec;
 
-use crate::AppendError;
+use crate::{AppendError, ProducerUser};
 
 /// The source of an append, which determines how the batch is validated and which fields the broker sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,12 +108,14 @@ pub struct PendingBatch {
     /// Whether the batch is less than half of its buffer. The tail ring then keeps a copy, so that it never retains
     /// more than twice its accounted size.
     pub shares_buffer: bool,
+    /// The user whose share of the limits a new producer counts toward.
+    pub user: ProducerUser,
 }
 
 impl PendingBatch {
     /// A batch that has its own buffer.
     pub fn new(batch: BytesMut, origin: AppendOrigin) -> Self {
-        Self { batch, origin, shares_buffer: false }
+        Self { batch, origin, shares_buffer: false, user: ProducerUser::default() }
     }
 }
 

@@ -26,7 +26,7 @@ use crate::segment::{BatchSummary, Segment};
 use crate::stats::add;
 use crate::tail_ring::{COPY_BELOW_BYTES, TailRing};
 use crate::validate::{ValidatedBatch, validate};
-use crate::{AppendError, LogConfig, LogError, names};
+use crate::{AppendError, LogConfig, LogError, ProducerUser, names};
 
 /// The maximum number of batches in one vectored write (`IOV_MAX`).
 const GROUP_BATCHES_MAX: usize = 1024;
@@ -373,8 +373,9 @@ impl<'a> Appending<'a> {
         validated: ValidatedBatch,
         leader_epoch: LeaderEpoch,
     ) -> Result<(), AppendError> {
-        let ValidatedBatch { mut batch, header, origin, log_append_time, shares_buffer, rejection, .. } =
-            validated;
+        let ValidatedBatch {
+            mut batch, header, origin, log_append_time, shares_buffer, user, rejection, ..
+        } = validated;
         // Only the leader checks this. A follower accepts the leader's batches regardless of the current
         // `segment.bytes`.
         let (size_bytes, max_bytes) = (header.size_bytes as u64, self.config.segment_bytes);
@@ -441,15 +442,22 @@ impl<'a> Appending<'a> {
                 return Ok(());
             }
         };
-        if let Some(entry) = entry {
+        if let Some(mut entry) = entry {
             if check_sequence {
                 let (limits, producers) = (&self.log.dir.shared.producer_limits, &mut self.writer.producers);
                 limits
-                    .admit(self.now.monotonic, &self.log.partition, producers, header.producer_id)
+                    .admit(
+                        self.now.monotonic,
+                        &self.log.partition,
+                        producers,
+                        (header.producer_id, user),
+                        &mut entry,
+                    )
                     .map_err(AppendError::TooManyProducers)?;
             }
+            entry.record_append(self.now.wall);
             let applied = self.writer.producers.apply(header.producer_id, entry, facts.base_offset, marker);
-            self.record_applied(applied);
+            self.record_applied(applied, user);
         }
         patch_append(&mut batch, Offset(facts.base_offset), leader_epoch);
         self.push(index, batch.freeze(), shares_buffer, facts, &header, log_append_time);
@@ -550,15 +558,18 @@ impl<'a> Appending<'a> {
             self.log.adopt_leader_epoch(self.writer, epoch.get(), self.next_offset)?;
         }
         let marker = marker_of(header, &bytes);
-        if let Some(applied) = self.writer.producers.replay(header, marker) {
-            self.record_applied(applied);
+        if self.next_offset < base_offset {
+            self.writer.producers.record_compaction_gap(base_offset);
+        }
+        if let Some(applied) = self.writer.producers.replay_at(Some(self.now.wall), header, marker) {
+            self.record_applied(applied, ProducerUser::default());
         }
         self.push(index, bytes, true, facts, header, TimestampMs::NONE);
         Ok(())
     }
 
-    fn record_applied(&mut self, applied: Applied) {
-        self.log.dir.shared.producer_limits.count(&mut self.writer.producers);
+    fn record_applied(&mut self, applied: Applied, user: ProducerUser) {
+        self.log.dir.shared.producer_limits.count(&self.log.partition, &mut self.writer.producers, user);
         self.group.undo.push(applied.undo);
         self.group.ended.extend(applied.ended);
     }
@@ -737,6 +748,9 @@ impl<'a> Appending<'a> {
                 view.ring = Some(Box::new(TailRing::new(Arc::clone(&log.dir.shared.tail_memory))));
             }
             if let Some(segment) = view.segments.last_mut() {
+                if segment.size_bytes == 0 {
+                    segment.created_ms = self.now.wall.get();
+                }
                 for batch in &group.batches {
                     segment.add(batch.facts, self.config.index_interval_bytes);
                     let BatchSummary { base_offset, last_offset, .. } = batch.facts;

@@ -98,7 +98,7 @@ pub use manager::{ConfigSource, LogManager};
 pub use names::{
     DIR_IDENTITY, KAFKA_META_PROPERTIES, NEW_DISK, PLACEMENT, is_chronik_file, is_kafka_checkpoint,
 };
-pub use producer_state::{ProducerSummary, is_sequence_ahead};
+pub use producer_state::{ProducerSummary, ProducerUser, is_sequence_ahead};
 pub use reader::{FETCH_READ_AHEAD_BYTES_MAX, FileRegion, ReadData, ReadRequest, ReadResult, ReadSource};
 pub use remote::{CleaningPause, RemoteBounds, SegmentSummary};
 pub use repair::Repair;

@@ -185,11 +185,13 @@ impl Log {
     fn expire_producers(&self, now: Now) -> Option<i64> {
         let expiration_ms = self.dir.shared.options.producer_id_expiration_ms;
         let mut writer = self.writer.lock();
-        self.dir.shared.producer_limits.count(&mut writer.producers);
-        if !writer.producers.is_empty() && writer.producers.expire(now.wall, expiration_ms) > 0 {
+        let limits = &self.dir.shared.producer_limits;
+        limits.count(&self.partition, &mut writer.producers, crate::ProducerUser::default());
+        let is_half_used = limits.is_half_used(&writer.producers);
+        if writer.producers.expire(now.wall, expiration_ms, is_half_used) {
             self.mark_changed();
         }
-        writer.producers.next_expiry(expiration_ms)
+        writer.producers.next_expiry(now.wall, expiration_ms)
     }
 
     /// Frees the tail ring and closes the active file if the log is idle. Otherwise returns when it will be.

@@ -2,6 +2,7 @@
 
 mod delta;
 mod entry;
+mod expiry;
 mod foreign;
 mod idle;
 pub(crate) mod limits;
@@ -11,10 +12,9 @@ mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Arc;
 
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker};
-use chronik_types::{LeaderEpoch, Limit, Offset, ProducerEpoch, ProducerId, TimestampMs, Usage};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::append::VerificationGuard;
 use crate::open_transactions::{EndedTransaction, EndedTransactions, OpenTransactions};
@@ -22,6 +22,8 @@ use crate::txn_index::AbortedTransaction;
 
 pub use entry::ProducerSummary;
 pub(crate) use entry::{BatchMetadata, ProducerEntry};
+use limits::ProducerCounts;
+pub use limits::ProducerUser;
 pub(crate) use lost_batches::LostBatches;
 pub(crate) use snapshot::Encoding;
 pub use validation::is_sequence_ahead;
@@ -56,8 +58,9 @@ pub(crate) struct ProducerState {
     entries: BTreeMap<i64, ProducerEntry>,
     open: OpenTransactions,
     ended: EndedTransactions,
-    /// The number of `entries`.
-    usage: Usage,
+    counts: ProducerCounts,
+    /// Below this offset, compaction may have removed batches before this process copied them.
+    complete_from: i64,
     /// The producers that have changed since the last checkpoint, or `None` if it does not hold this state.
     changed: Option<BTreeSet<i64>>,
 }
@@ -75,24 +78,18 @@ impl ProducerState {
         self.entries.contains_key(&producer_id.get())
     }
 
-    /// Counts the producers toward `limit` for as long as this state exists.
-    pub(crate) fn count_toward(&mut self, limit: &Arc<Limit>) {
-        self.usage.attach(limit);
-    }
-
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
     /// Builds the state from producer entries, without any ended transactions.
     fn from_entries(entries: BTreeMap<i64, ProducerEntry>) -> Self {
-        let mut open = OpenTransactions::default();
+        let mut state = Self::default();
         for (&producer_id, entry) in &entries {
-            open.change(producer_id, None, entry.current_txn_first_offset);
+            state.open.change(producer_id, None, entry.current_txn_first_offset);
+            state.counts.add(entry, 1);
         }
-        let mut usage = Usage::default();
-        usage.set(entries.len() as u64);
-        Self { entries, open, ended: EndedTransactions::default(), usage, changed: None }
+        Self { entries, ..state }
     }
 
     /// Replaces a producer's entry and returns the previous one.
@@ -104,7 +101,11 @@ impl ProducerState {
             None => self.entries.remove(&producer_id),
         };
         self.open.change(producer_id, previous.as_ref().and_then(first_offset), after);
-        self.usage.set(self.entries.len() as u64);
+        match (&previous, &entry) {
+            (None, Some(added)) => self.counts.add(added, 1),
+            (Some(removed), None) => self.counts.add(removed, -1),
+            (Some(_), Some(_)) | (None, None) => {}
+        }
         self.mark_changed(producer_id);
         previous
     }
@@ -256,8 +257,18 @@ impl ProducerState {
         }
     }
 
-    /// Applies a batch from the leader or from recovery, without validation.
+    /// Applies a stored batch, without validation.
     pub(crate) fn replay(&mut self, header: &BatchHeader, marker: Option<EndTxnMarker>) -> Option<Applied> {
+        self.replay_at(None, header, marker)
+    }
+
+    /// Like [`replay`](Self::replay), with the time of the append if it is known.
+    pub(crate) fn replay_at(
+        &mut self,
+        appended_at: Option<TimestampMs>,
+        header: &BatchHeader,
+        marker: Option<EndTxnMarker>,
+    ) -> Option<Applied> {
         let producer_id = header.producer_id.get();
         if producer_id < 0 {
             return None;
@@ -271,24 +282,10 @@ impl ProducerState {
             None if header.attributes.is_control() => return None,
             None => entry.add_batch(header, header.base_offset.get()),
         }
-        Some(self.apply(header.producer_id, entry, header.base_offset.get(), marker))
-    }
-
-    /// Removes the producers that have been idle for `expiration_ms` and have no open transaction. Returns their
-    /// number.
-    pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: u64) -> usize {
-        let expired = self.entries.iter().filter(|(_, entry)| entry.is_expired(now, expiration_ms));
-        let expired: Vec<i64> = expired.map(|(producer_id, _)| *producer_id).collect();
-        for &producer_id in &expired {
-            self.replace(producer_id, None);
+        if let Some(now) = appended_at {
+            entry.record_append(now);
         }
-        expired.len()
-    }
-
-    /// The wall-clock time at which the next producer expires.
-    pub(crate) fn next_expiry(&self, expiration_ms: u64) -> Option<i64> {
-        let expiring = self.entries.values().filter(|entry| entry.current_txn_first_offset.is_none());
-        expiring.map(|entry| entry.last_timestamp.saturating_add_unsigned(expiration_ms)).min()
+        Some(self.apply(header.producer_id, entry, header.base_offset.get(), marker))
     }
 
     /// The last batches of each producer, which compaction keeps. Kafka keeps only one, but a replica that copied only
@@ -463,9 +460,9 @@ mod tests {
     fn a_producer_expires_after_its_marker_and_never_within_a_transaction() {
         let mut state = ProducerState::default();
         state.replay(&transactional(0, 0), None);
-        assert_eq!(state.expire(TimestampMs(5_000), 1_000), 0);
+        assert!(!state.expire(TimestampMs(5_000), 1_000, false));
         state.replay(&BatchHeader { max_timestamp: TimestampMs(5_000), ..transactional(-1, 1) }, Some(ABORT));
-        assert_eq!([5_999, 6_000].map(|now| state.expire(TimestampMs(now), 1_000)), [0, 1]);
+        assert_eq!([5_999, 6_000].map(|now| state.expire(TimestampMs(now), 1_000, false)), [false, true]);
     }
 
     /// Checkpoints of earlier versions have four fewer bytes per producer.

@@ -14,7 +14,7 @@ use chronik_types::{Now, TimestampMs};
 
 use crate::append::{AppendOrigin, PendingBatch};
 use crate::log::Log;
-use crate::{AppendError, LogConfig, RejectedRecords};
+use crate::{AppendError, LogConfig, ProducerUser, RejectedRecords};
 
 /// A batch that may be appended.
 #[derive(Debug)]
@@ -26,6 +26,7 @@ pub struct ValidatedBatch {
     pub(crate) log_append_time: TimestampMs,
     /// See [`PendingBatch::shares_buffer`].
     pub(crate) shares_buffer: bool,
+    pub(crate) user: ProducerUser,
     pub(crate) records_bytes: usize,
     /// The error unless the log already has the batch.
     pub(crate) rejection: Option<Box<AppendError>>,
@@ -102,7 +103,7 @@ pub(crate) fn validate(
     now: Now,
     visitor: Option<&mut RecordVisitor<'_>>,
 ) -> Result<ValidatedBatch, AppendError> {
-    let PendingBatch { batch, origin, shares_buffer } = pending;
+    let PendingBatch { batch, origin, shares_buffer, user } = pending;
     let validated = match origin {
         AppendOrigin::Client | AppendOrigin::Verified(_) => {
             validate_client(batch, origin, config, now, visitor)
@@ -116,7 +117,7 @@ pub(crate) fn validate(
             Ok(stamped(batch, header, &facts, origin, log_append_time(config, now)))
         }
     };
-    Ok(ValidatedBatch { shares_buffer, ..validated? })
+    Ok(ValidatedBatch { shares_buffer, user, ..validated? })
 }
 
 fn validate_client(
@@ -160,6 +161,7 @@ fn validate_client(
         )));
     };
     Ok(ValidatedBatch {
+        user: ProducerUser::default(),
         batch: recompressed.batch,
         header: recompressed.header,
         origin,
@@ -246,6 +248,7 @@ fn stamped(
     }
     ValidatedBatch {
         batch,
+        user: ProducerUser::default(),
         header,
         origin,
         log_append_time,

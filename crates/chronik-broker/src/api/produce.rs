@@ -14,7 +14,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chronik_controller::{ApiError, TopicOperation, allows, precedes_leadership, promotion_error};
 use chronik_log::{
-    AppendError, AppendOrigin, Appended, PendingBatch, RejectedRecords, UNKNOWN_OFFSET, ValidatedBatch,
+    AppendError, AppendOrigin, Appended, PendingBatch, ProducerUser, RejectedRecords, UNKNOWN_OFFSET,
+    ValidatedBatch,
 };
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
@@ -274,6 +275,12 @@ fn append(
     let deadline = now.monotonic.plus_ms(if acks == 0 { ACKS_0_TIMEOUT_MS } else { timeout_ms });
     let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
     let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
+    let principal = connection.principal();
+    let user = if principal.is_anonymous() {
+        ProducerUser::default()
+    } else {
+        ProducerUser::named(principal.name())
+    };
     let mut unverified = Unverified::default();
     // Whether a batch may still wait in memory: for its admission, or in a partition's queue.
     let mut is_waiting = false;
@@ -292,7 +299,7 @@ fn append(
             Some(Transaction { id: Arc::clone(id), kind: RequestKind::Produce(version), header })
         });
         let shares_buffer = records.len() < frame_bytes / 2;
-        let pending = PendingBatch { batch: records, origin: AppendOrigin::Client, shares_buffer };
+        let pending = PendingBatch { batch: records, origin: AppendOrigin::Client, shares_buffer, user };
         let batch = Batch {
             records: Some(schema_validation::validate(
                 now,

@@ -5,6 +5,9 @@ use std::ops::Range;
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker};
 use chronik_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
+use super::ProducerUser;
+use super::expiry::UNKNOWN_APPEND_MS;
+
 /// The number of batches remembered per producer, which is the maximum that a client may have in flight.
 pub(crate) const BATCHES_MAX: usize = 5;
 
@@ -62,7 +65,9 @@ impl BatchMetadata {
 pub(crate) struct ProducerEntry {
     pub(crate) producer_epoch: i16,
     pub(crate) coordinator_epoch: i32,
-    pub(crate) last_timestamp: i64,
+    /// The wall-clock time from which the producer expires: when this replica appended its last batch, or the timestamp
+    /// that a broker gave its last marker.
+    pub(super) active_ms: i64,
     pub(crate) current_txn_first_offset: Option<i64>,
     pub(super) batches: [BatchMetadata; BATCHES_MAX],
     pub(super) batch_count: u8,
@@ -79,6 +84,9 @@ pub(crate) struct ProducerEntry {
     /// The [number](crate::append::TransactionNumber::number) of the last transaction that this process has seen ended in the current
     /// coordinator epoch.
     pub(super) ended_number: u64,
+    pub(super) user: ProducerUser,
+    /// Whether this process has admitted the producer beyond a limit.
+    pub(super) is_in_reserve: bool,
 }
 
 impl ProducerEntry {
@@ -86,7 +94,7 @@ impl ProducerEntry {
     pub(super) const UNKNOWN: Self = Self {
         producer_epoch: -1,
         coordinator_epoch: -1,
-        last_timestamp: -1,
+        active_ms: -1,
         current_txn_first_offset: None,
         batches: [BatchMetadata { last_sequence: 0, last_offset: 0, offset_delta: 0, timestamp: 0 }; 5],
         batch_count: 0,
@@ -96,6 +104,8 @@ impl ProducerEntry {
         marker_offset: None,
         is_possibly_hanging: false,
         ended_number: 0,
+        user: ProducerUser::UNKNOWN,
+        is_in_reserve: false,
     };
 
     pub(super) fn summary(&self, producer_id: i64) -> ProducerSummary {
@@ -103,9 +113,25 @@ impl ProducerEntry {
             producer_id: ProducerId(producer_id),
             producer_epoch: ProducerEpoch(self.producer_epoch),
             last_sequence: self.last_sequence(),
-            last_timestamp: TimestampMs(self.last_timestamp),
+            last_timestamp: TimestampMs(self.last_timestamp()),
             coordinator_epoch: self.coordinator_epoch,
             current_txn_start_offset: self.current_txn_first_offset.map(Offset),
+        }
+    }
+
+    /// The timestamp of the last batch or marker.
+    pub(super) fn last_timestamp(&self) -> i64 {
+        let ends_with_batch = self.current_txn_first_offset.is_some()
+            || self.coordinator_epoch < 0
+            || self.active_ms == UNKNOWN_APPEND_MS;
+        let last = self.batches().last().filter(|batch| ends_with_batch && !batch.is_lost());
+        last.map_or(self.active_ms, |batch| batch.timestamp)
+    }
+
+    /// Sets the time of the last batch's append, unless it is known.
+    pub(crate) fn record_append(&mut self, now: TimestampMs) {
+        if self.active_ms == UNKNOWN_APPEND_MS {
+            self.active_ms = now.get();
         }
     }
 
@@ -207,7 +233,7 @@ impl ProducerEntry {
             offset_delta: header.last_offset_delta,
             timestamp: header.max_timestamp.get().max(LOST + 1),
         });
-        self.last_timestamp = header.max_timestamp.get();
+        self.active_ms = UNKNOWN_APPEND_MS;
         self.is_possibly_hanging = false;
         if header.attributes.is_transactional() && self.current_txn_first_offset.is_none() {
             self.current_txn_first_offset = Some(base_offset);
@@ -232,13 +258,8 @@ impl ProducerEntry {
         self.ended_number =
             if coordinator_epoch == self.coordinator_epoch { self.ended_number.max(number) } else { number };
         self.coordinator_epoch = coordinator_epoch;
-        self.last_timestamp = header.max_timestamp.get();
+        self.active_ms = header.max_timestamp.get();
         self.is_possibly_hanging = false;
         self.current_txn_first_offset = None;
-    }
-
-    pub(super) fn is_expired(&self, now: TimestampMs, expiration_ms: u64) -> bool {
-        self.current_txn_first_offset.is_none()
-            && i128::from(now.get()) - i128::from(self.last_timestamp) >= i128::from(expiration_ms)
     }
 }

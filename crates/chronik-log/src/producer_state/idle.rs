@@ -22,7 +22,7 @@ impl ProducerState {
     /// The latest producers that have no open transaction, and no batch from `offset` on.
     pub(crate) fn idle_below(&self, offset: i64) -> Self {
         let mut idle: Vec<_> = self.entries.iter().filter(|(_, entry)| entry.is_idle_from(offset)).collect();
-        idle.sort_by_key(|(_, entry)| Reverse(entry.last_timestamp));
+        idle.sort_by_key(|(_, entry)| Reverse(entry.active_ms));
         Self::from_entries(
             idle.into_iter().take(IDLE_PRODUCERS_MAX).map(|(id, entry)| (*id, *entry)).collect(),
         )

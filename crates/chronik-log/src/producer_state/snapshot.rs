@@ -36,7 +36,7 @@ impl ProducerState {
             put_i32(&mut body, entry.last_sequence());
             put_i64(&mut body, last.map_or(-1, |batch| batch.last_offset));
             put_i32(&mut body, last.map_or(0, |batch| batch.offset_delta));
-            put_i64(&mut body, entry.last_timestamp);
+            put_i64(&mut body, entry.last_timestamp());
             put_i32(&mut body, entry.coordinator_epoch);
             put_i64(&mut body, entry.current_txn_first_offset.unwrap_or(-1));
         }
@@ -68,11 +68,11 @@ impl ProducerState {
             let last_sequence = reader.read_i32()?;
             let last_offset = reader.read_i64()?;
             let offset_delta = reader.read_i32()?;
-            entry.last_timestamp = reader.read_i64()?;
+            entry.active_ms = reader.read_i64()?;
             entry.coordinator_epoch = reader.read_i32()?;
             entry.current_txn_first_offset = Some(reader.read_i64()?).filter(|&offset| offset >= 0);
             if last_offset >= 0 {
-                let timestamp = entry.last_timestamp;
+                let timestamp = entry.active_ms;
                 entry.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp });
             }
             entries.insert(producer_id, entry);
@@ -97,7 +97,7 @@ impl ProducerState {
             put_i64(out, producer_id);
             put_i16(out, entry.producer_epoch);
             put_i32(out, entry.coordinator_epoch);
-            put_i64(out, entry.last_timestamp);
+            put_i64(out, entry.active_ms);
             put_i64(out, entry.current_txn_first_offset.unwrap_or(-1));
             put_i32(out, entry.known_from);
             out.push(entry.batch_count);
@@ -119,7 +119,7 @@ impl ProducerState {
             let mut entry = ProducerEntry {
                 producer_epoch: reader.read_i16()?,
                 coordinator_epoch: reader.read_i32()?,
-                last_timestamp: reader.read_i64()?,
+                active_ms: reader.read_i64()?,
                 current_txn_first_offset: Some(reader.read_i64()?).filter(|&offset| offset >= 0),
                 ..ProducerEntry::UNKNOWN
             };

@@ -41,6 +41,7 @@ mod open_files;
 mod overwritten_files;
 mod page_cache;
 mod power_loss;
+mod producer_capacity;
 mod producer_histories;
 mod producers;
 mod read_ahead;

@@ -160,7 +160,8 @@ fn the_tail_ring_follows_the_lag_of_its_readers() {
 fn the_tail_ring_copies_only_a_batch_that_shares_its_buffer() {
     for shares_buffer in [false, true] {
         let node = Node::new(LogConfig::default());
-        let pending = PendingBatch { batch: sized(10_000, 1), origin: AppendOrigin::Client, shares_buffer };
+        let pending =
+            PendingBatch { shares_buffer, ..PendingBatch::new(sized(10_000, 1), AppendOrigin::Client) };
         let address = pending.batch.as_ptr();
         node.log().append_many(now_at(0), vec![pending], LeaderEpoch(0));
         let ReadData::Memory(kept) = read_from(&node.log(), 0, MIB).data else { panic!("not in the ring") };
