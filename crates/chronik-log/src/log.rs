@@ -48,6 +48,8 @@ use crate::{
 
 /// The value of `first_unstable_offset` if there is no unstable transaction.
 const STABLE: i64 = i64::MAX;
+/// The value of `delete_horizon` after a restart.
+pub(crate) const UNKNOWN_HORIZON: i64 = i64::MIN;
 /// The value of `cleaned_up_to` if the log was never cleaned.
 const NEVER_CLEANED: i64 = -1;
 
@@ -80,6 +82,9 @@ pub struct Log {
     unclaimed: AtomicBool,
     /// The offset up to which the log was cleaned, or [`NEVER_CLEANED`].
     cleaned_up_to: AtomicI64,
+    /// The earliest delete horizon that compaction has yet to act on: `i64::MAX` if there is none, and
+    /// [`UNKNOWN_HORIZON`] until the cleaner has read the log.
+    pub(crate) delete_horizon: AtomicI64,
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// Whether the directory exists. Held while it is created, and taken after `writer`.
     pub(crate) is_created: IoMutex<bool>,
@@ -241,6 +246,7 @@ impl Log {
             interrupted_ms: AtomicU64::new(0),
             change_flags: AtomicU8::new(0),
             unclaimed: AtomicBool::new(false),
+            delete_horizon: AtomicI64::new(parts.cleaned_up_to.map_or(i64::MAX, |_| UNKNOWN_HORIZON)),
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
             pending_topic_id_sync: parts.pending_topic_id_sync,
             is_created: IoMutex::new(parts.is_created),

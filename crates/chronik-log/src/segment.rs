@@ -23,7 +23,7 @@ pub(crate) struct Segment {
     pub(crate) offset_of_max_timestamp: i64,
     /// The largest timestamp of the first batch, from which `segment.ms` is measured, or −1 if the segment is empty.
     pub(crate) first_timestamp: i64,
-    /// The wall-clock time of the segment's creation, or of recovery if that is unknown.
+    /// The wall-clock time of the first append, or of recovery if that is unknown.
     pub(crate) created_ms: i64,
     /// The wall-clock time of the last append, or of recovery if that is unknown.
     pub(crate) last_append_ms: i64,
@@ -54,6 +54,12 @@ impl Segment {
     /// The time from which `local.retention.ms` counts. A future timestamp does not keep a segment on the disk.
     pub(crate) fn eviction_ms(&self, now: chronik_types::Now) -> i64 {
         if now.wall.get() < self.max_timestamp { self.last_append_ms } else { self.retention_ms() }
+    }
+
+    /// The time from which `max.compaction.lag.ms` counts: the first timestamp as in Kafka, but the first append if
+    /// that timestamp is later or missing.
+    pub(crate) fn dirty_since_ms(&self) -> i64 {
+        if self.first_timestamp > 0 { self.first_timestamp.min(self.created_ms) } else { self.created_ms }
     }
 
     pub(crate) fn new(base_offset: i64, now_ms: i64) -> Self {
@@ -106,7 +112,7 @@ impl Segment {
     }
 
     /// As in Kafka, `segment.ms` is measured from the first batch's timestamp to the new batch's if both have one, so
-    /// that replayed data rolls as it originally did. Otherwise it is measured from the segment's creation.
+    /// that replayed data rolls as it originally did. Otherwise it is measured from the first append.
     fn is_old(&self, batch_timestamp: i64, rolled_after_ms: u64, now_ms: i64) -> bool {
         let waited = if self.first_timestamp >= 0 && batch_timestamp >= 0 {
             batch_timestamp.saturating_sub(self.first_timestamp)

@@ -1,5 +1,7 @@
 //! Decides whether a log needs cleaning, which range to clean, and which segments to merge.
 
+use std::sync::atomic::Ordering;
+
 use chronik_types::Now;
 
 use crate::log::Log;
@@ -17,7 +19,8 @@ pub(super) struct CleanableRange {
     pub(super) dirty_bytes: u64,
     /// The ratio of dirty bytes to all bytes that a pass would read, from 0 to 1.
     pub(super) ratio: f64,
-    /// Whether `max.compaction.lag.ms` requires cleaning regardless of the ratio.
+    /// Whether `max.compaction.lag.ms` requires cleaning regardless of the ratio, for dirty records or for expired
+    /// tombstones.
     pub(super) is_overdue: bool,
     /// Whether the last pass stopped within a segment because its key map was full. That segment counts as both clean
     /// and dirty, so the ratio alone might never trigger cleaning the rest of it.
@@ -27,9 +30,7 @@ pub(super) struct CleanableRange {
 impl CleanableRange {
     /// Whether the log needs cleaning.
     pub(super) fn is_due(&self, config: &LogConfig) -> bool {
-        (self.is_overdue && self.dirty_bytes > 0)
-            || self.is_unfinished
-            || self.ratio > config.min_cleanable_dirty_ratio
+        self.is_overdue || self.is_unfinished || self.ratio > config.min_cleanable_dirty_ratio
     }
 }
 
@@ -45,7 +46,7 @@ impl Log {
         let is_young = |segment: &Segment| {
             config.min_compaction_lag_ms > 0
                 && first_dirty_offset < segment.next_offset
-                && segment.max_timestamp > young_from
+                && segment.last_append_ms > young_from
         };
         let uncleanable = closed.iter().find(|segment| stable < segment.next_offset || is_young(segment));
         let upper_bound = uncleanable.map_or(active.base_offset, |segment| segment.base_offset);
@@ -61,11 +62,17 @@ impl Log {
         let total_bytes = clean_bytes.saturating_add(dirty_bytes);
         let oldest = closed
             .iter()
-            .filter(|segment| is_dirty(segment) && segment.first_timestamp > 0)
-            .map(|segment| segment.first_timestamp)
+            .filter(|segment| is_dirty(segment) && segment.size_bytes > 0)
+            .map(Segment::dirty_since_ms)
             .min();
         let is_overdue = config.max_compaction_lag_ms.is_some_and(|lag_ms| {
-            oldest.is_some_and(|oldest| oldest < now.wall.get().saturating_sub_unsigned(lag_ms))
+            if dirty_bytes > 0 {
+                // Their pass also removes the expired tombstones. So a busy log is not rewritten for each horizon.
+                oldest.is_some_and(|oldest| oldest < now.wall.get().saturating_sub_unsigned(lag_ms))
+            } else {
+                first_dirty_offset <= upper_bound
+                    && self.delete_horizon.load(Ordering::Relaxed) <= now.wall.get()
+            }
         });
         let is_unfinished = self.log_start_offset().get() < first_dirty_offset
             && cleanable().find(is_dirty).is_some_and(|segment| segment.base_offset < first_dirty_offset);
@@ -79,18 +86,21 @@ impl Log {
         })
     }
 
-    /// The next wall-clock time at which a compaction lag ends, so that an unchanged log may need cleaning.
+    /// The next wall-clock time at which a compaction lag ends or a tombstone expires, so that an unchanged log may need cleaning.
     pub(super) fn next_lag_end(&self, config: &LogConfig, now: Now) -> Option<i64> {
         let min_lag_ms = Some(config.min_compaction_lag_ms).filter(|&lag_ms| lag_ms > 0);
         let ends = |segment: &Segment| {
             [
-                min_lag_ms.map(|lag_ms| segment.max_timestamp.saturating_add_unsigned(lag_ms)),
+                min_lag_ms.map(|lag_ms| segment.last_append_ms.saturating_add_unsigned(lag_ms)),
                 config
                     .max_compaction_lag_ms
-                    .map(|lag_ms| segment.first_timestamp.saturating_add_unsigned(lag_ms)),
+                    .map(|lag_ms| segment.dirty_since_ms().saturating_add_unsigned(lag_ms)),
             ]
         };
-        self.view.lock().segments.iter().flat_map(ends).flatten().filter(|&end| now.wall.get() <= end).min()
+        let horizon = config.max_compaction_lag_ms.map(|_| self.delete_horizon.load(Ordering::Relaxed));
+        let view = self.view.lock();
+        let ends = view.segments.iter().filter(|segment| segment.size_bytes > 0).flat_map(ends);
+        ends.chain([horizon]).flatten().filter(|&end| now.wall.get() <= end).min()
     }
 
     /// The offset up to which the log is clean, or the log start offset if that is unknown or out of range.
@@ -120,8 +130,7 @@ impl Log {
             let view = self.view.lock();
             view.segments.last().is_some_and(|active| {
                 active.size_bytes > 0
-                    && active.first_timestamp > 0
-                    && active.first_timestamp < now.wall.get().saturating_sub_unsigned(lag_ms)
+                    && active.dirty_since_ms() < now.wall.get().saturating_sub_unsigned(lag_ms)
             })
         };
         if !overdue() {

@@ -75,6 +75,8 @@ pub(super) struct Filter<'a> {
     pub(super) removal_bound: i64,
     /// The last offset of the first batch that stays only because of `removal_bound`.
     pub(super) first_retained: &'a mut Option<i64>,
+    /// The earliest delete horizon that has not passed.
+    pub(super) next_horizon: &'a mut i64,
 }
 
 impl Filter<'_> {
@@ -109,13 +111,16 @@ impl Filter<'_> {
             self.first_retained.get_or_insert(last_offset.get());
         }
         let sets_horizon = expires && horizon.is_none();
+        let horizon = horizon.unwrap_or(self.now_ms.saturating_add_unsigned(self.delete_retention_ms));
+        if expires && !is_expired {
+            *self.next_horizon = horizon.min(*self.next_horizon);
+        }
         if !sets_horizon && !kept.contains(&false) {
             return Ok(Filtered::Verbatim);
         }
         let mut options = BatchOptions::like(header);
         if sets_horizon {
-            let delay_ms = i64::try_from(self.delete_retention_ms).unwrap_or(i64::MAX);
-            options.delete_horizon = Some(TimestampMs(self.now_ms.saturating_add(delay_ms)));
+            options.delete_horizon = Some(TimestampMs(horizon));
         }
         let mut builder = BatchBuilder::with_capacity(options, batch.len());
         records.rewind()?;

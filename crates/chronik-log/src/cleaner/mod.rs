@@ -427,6 +427,9 @@ impl CleanerWorker {
     /// Completes a pass by persisting the offset up to which the log is clean.
     fn finish(&self, pass: &Pass, now: Now) {
         let log = &pass.log;
+        if pass.covers_clean_range() {
+            log.delete_horizon.store(pass.next_horizon, Ordering::Relaxed);
+        }
         log.finish_clean(pass.truncation_count, pass.end_offset());
         // The file lists all cleaned logs. While more are waiting, leave it to the directory's next checkpoint.
         let is_last = self.cleaner.state.lock().due.first_key().is_none();

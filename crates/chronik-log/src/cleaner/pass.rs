@@ -5,6 +5,8 @@
 //! 3. Rewrite the log up to the end of that range, one group of segments at a time. Groups are rewritten in offset
 //!    order, so a key's older values leave the disk before the tombstone that deleted them.
 //!
+//! After a restart, the first pass over a clean log only reads it, to find its earliest delete horizon.
+//!
 //! A pass stays below the last stable offset. It reads aborted transactions from the `.txnindex`, so it can stop inside
 //! a transaction or a batch when its key map is full.
 
@@ -12,6 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BatchError, BatchHeader, RecordIter};
@@ -24,7 +27,7 @@ use super::key_map::{KeyMap, PREFETCH_KEYS};
 use super::output::{Output, discard};
 use super::replicas::RemovalBound;
 use super::transactions::{AbortedTransactions, ExpectedMarkers, SeenTransactions, control_type};
-use crate::log::Log;
+use crate::log::{Log, UNKNOWN_HORIZON};
 use crate::producer_state::LastBatches;
 use crate::scan::{BatchWalker, SavedWalk, ScanError};
 use crate::segment::Segment;
@@ -67,6 +70,8 @@ struct Reader {
 }
 
 enum Phase {
+    /// Reading the delete horizons of a clean log.
+    FindHorizon,
     /// Reading the dirty range into the key map.
     Index,
     /// Waiting for the removal bound.
@@ -110,6 +115,8 @@ pub(super) struct Pass {
     removal_bound: RemovalBound,
     /// The first expired tombstone or marker that is retained for another replica.
     pub(super) first_retained: Option<i64>,
+    /// The earliest delete horizon that needs another pass.
+    pub(super) next_horizon: i64,
     phase: Phase,
     pub(super) read_bytes: u64,
     pub(super) written_bytes: u64,
@@ -154,6 +161,9 @@ impl Pass {
             offset_count,
             options.hash_secret,
         );
+        let finds_horizon = cleanable_range.is_overdue
+            && cleanable_range.dirty_bytes == 0
+            && log.delete_horizon.load(Ordering::Relaxed) == UNKNOWN_HORIZON;
         Ok(Self {
             log,
             config,
@@ -161,7 +171,7 @@ impl Pass {
             cleanable_range,
             truncation_count,
             segments,
-            at,
+            at: if finds_horizon { 0 } else { at },
             first_unwritten: 0,
             next_offset: cleanable_range.first_dirty_offset,
             reader: None,
@@ -171,7 +181,8 @@ impl Pass {
             latest_offset: cleanable_range.upper_bound.saturating_sub(1),
             removal_bound,
             first_retained: None,
-            phase: Phase::Index,
+            next_horizon: i64::MAX,
+            phase: if finds_horizon { Phase::FindHorizon } else { Phase::Index },
             read_bytes: 0,
             written_bytes: 0,
             replaced_bytes: 0,
@@ -181,6 +192,11 @@ impl Pass {
     /// The offset up to which the log is clean once the pass is done.
     pub(super) fn end_offset(&self) -> i64 {
         self.latest_offset.saturating_add(1).max(self.cleanable_range.first_dirty_offset)
+    }
+
+    /// Whether the pass covers all batches that earlier passes have cleaned.
+    pub(super) fn covers_clean_range(&self) -> bool {
+        self.cleanable_range.first_dirty_offset <= self.cleanable_range.upper_bound
     }
 
     /// Bytes of the key map.
@@ -194,6 +210,7 @@ impl Pass {
         self.skip_deleted_segments();
         let before = self.read_bytes + self.written_bytes;
         let result = match &self.phase {
+            Phase::FindHorizon => self.find_horizon(step_bytes),
             Phase::Index => self.index(step_bytes).map(|()| false),
             Phase::Wait if self.removal_bound.is_pending(now.monotonic) => {
                 return Ok(Progress { is_waiting: true, ..Progress::default() });
@@ -222,12 +239,12 @@ impl Pass {
         }
         self.first_unwritten = remaining;
         match &self.phase {
-            Phase::Index if self.at < remaining => {
+            Phase::FindHorizon | Phase::Index if self.at < remaining => {
                 (self.at, self.reader) = (remaining, None);
                 self.expected_markers = ExpectedMarkers::default();
                 true
             }
-            Phase::Index | Phase::Wait => false,
+            Phase::FindHorizon | Phase::Index | Phase::Wait => false,
             Phase::Rewrite { .. } => {
                 self.discard_output();
                 self.plan_rewrite();
@@ -248,6 +265,34 @@ impl Pass {
             && self.log.config().cleanup_policy.compact
             && self.log.view.lock().truncation_count == self.truncation_count;
         if unchanged { Ok(()) } else { Err(CleanError::Changed) }
+    }
+
+    /// Continues the search for the earliest delete horizon. Returns true once it has read all segments.
+    fn find_horizon(&mut self, step_bytes: u64) -> Result<bool, CleanError> {
+        let Some(segment) = self.segments.get(self.at) else { return Ok(true) };
+        let mut reader = match self.reader.take() {
+            Some(reader) => reader,
+            None => self.open(segment, 0)?,
+        };
+        let begun_at = reader.walk.position;
+        let mut walker = BatchWalker::headers(&*reader.file, begun_at, segment.size_bytes);
+        while walker.position() - begun_at <= step_bytes
+            && let Some(found) =
+                walker.next_header().map_err(|error| read_failed(&self.log, segment.base_offset, error))?
+        {
+            if found.header.attributes.has_delete_horizon() {
+                self.next_horizon = self.next_horizon.min(found.header.base_timestamp.get().max(0));
+            }
+            self.next_offset = found.last_offset().saturating_add(1);
+        }
+        reader.walk = SavedWalk::at(walker.position());
+        self.read_bytes += reader.walk.position - begun_at;
+        if reader.walk.position < segment.size_bytes {
+            self.reader = Some(reader);
+        } else {
+            self.at += 1;
+        }
+        Ok(false)
     }
 
     /// Continues reading the dirty range into the key map.
@@ -369,6 +414,7 @@ impl Pass {
             last_batches: &rewriting.last_batches,
             removal_bound: self.removal_bound.offset(),
             first_retained: &mut self.first_retained,
+            next_horizon: &mut self.next_horizon,
         };
         let file = Arc::clone(&reader.file);
         let begun_at = reader.walk.position;

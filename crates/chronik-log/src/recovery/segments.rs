@@ -361,11 +361,15 @@ impl Recovery<'_> {
             max_timestamp: header.max_timestamp.get(),
             size_bytes: header.size_bytes as u64,
         };
+        let earlier_ms = if 0 < segment.size_bytes { segment.last_append_ms } else { 0 };
         segment.add(facts, self.config.index_interval_bytes);
-        // The time of the append is unknown. The largest timestamp, if any, is the best estimate.
+        // The time of the append is unknown. The largest timestamp is the best estimate, unless it precedes an earlier append.
         let now_ms = self.now.wall.get();
-        segment.last_append_ms =
-            if segment.max_timestamp < 0 { now_ms } else { segment.max_timestamp.min(now_ms) };
+        segment.last_append_ms = if segment.max_timestamp < 0 {
+            now_ms
+        } else {
+            segment.max_timestamp.max(earlier_ms).min(now_ms)
+        };
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ mod colliding_names;
 mod common;
 mod compaction;
 mod compaction_crash;
+mod compaction_deadlines;
 mod compaction_progress;
 mod compaction_races;
 mod compaction_repair;
