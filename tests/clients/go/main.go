@@ -84,7 +84,7 @@ type namedTest struct {
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Println("usage: go-suite HOST:PORT TEST | list GROUP | member ... | secured ... | load ... | write-batches ...")
+		fmt.Println("usage: go-suite HOST:PORT TEST | list GROUP | member ... | secured ... | load ... | write-batches ... | print-keys ...")
 		os.Exit(2)
 	}
 	if os.Args[1] == "member" && len(os.Args) == 10 {
@@ -107,6 +107,10 @@ func main() {
 			os.Exit(1)
 		}
 		return
+	}
+	if os.Args[1] == "print-keys" && len(os.Args) > 5 {
+		fmt.Fprintln(os.Stderr, printKeys(os.Args[2], os.Args[3], os.Args[4], os.Args[5:]))
+		os.Exit(1)
 	}
 	if os.Args[1] == "load" {
 		if err := runLoad(os.Args[2:]); err != nil {

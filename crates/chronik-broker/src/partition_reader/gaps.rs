@@ -55,7 +55,7 @@ impl PartitionReader<'_> {
     }
 
     /// A batch without records that covers `offsets`, or as many of them as a batch can.
-    fn placeholder(&self, offsets: Range<Offset>, last_epoch: LeaderEpoch) -> Records {
+    pub(super) fn placeholder(&self, offsets: Range<Offset>, last_epoch: LeaderEpoch) -> Records {
         let log = self.partition.log();
         let count = i32::try_from(offsets.end.get() - offsets.start.get()).unwrap_or(i32::MAX);
         let next_offset = Offset(offsets.start.get() + i64::from(count));

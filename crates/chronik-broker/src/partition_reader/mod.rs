@@ -6,6 +6,7 @@
 //! A leader that is deposed during a read may truncate its log, so the caller must check its role afterwards.
 
 mod batches;
+mod empty_batches;
 mod gaps;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::remote::{DownloadWaker, EvictedRead, Remote};
 use crate::reply::{RecordLease, RecordMemory};
 
 pub(crate) use batches::Batches;
+pub(crate) use empty_batches::Selection;
 
 /// How one request reads one partition.
 pub(crate) struct PartitionReader<'a> {

@@ -2,16 +2,17 @@
 
 use std::sync::{Arc, mpsc};
 
-use chronik_log::{SyncClass, SyncExecutor, SyncJob};
+use chronik_log::{AppendOrigin, SyncClass, SyncExecutor, SyncJob};
 use chronik_metadata::{AssignPartition, CreateTopic, SetPartitionLeader, UpdateIsr};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
-use chronik_protocol::records::BatchOptions;
-use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
+use chronik_protocol::records::{BatchBuilder, BatchIter, BatchOptions};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use parking_lot::Mutex;
 
 use super::leadership::apply;
 use super::{Fixture, NODE, Pending, code, take_response};
+use crate::clock::Clock as _;
 use crate::config::BrokerConfig;
 use crate::connection::{ConnectionTask, DeferredJob};
 use crate::reply::{Reply, ResponsePart};
@@ -232,4 +233,76 @@ fn the_first_miss_starts_the_reads_of_the_other_partitions_that_have_records() {
         fixture.call(11, &request(0, &[("a", &[(0, 0), (1, 0)]), ("b", &[(0, 0), (1, 1)])]));
     // The first region, the two other partitions, and then their regions.
     assert_eq!(*jobs.0.lock(), ["a", "a", "b", "a", "b"]);
+}
+
+/// Creates the compacted topic `c` with one batch for each word, and compacts it. Each letter is a key, and a producer
+/// writes the batch if the word is `k`, so its last five batches stay.
+fn compacted(words: &str) -> Fixture {
+    let fixture = Fixture::new();
+    let configs =
+        [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "1")];
+    fixture.create_topic("c", 1, &configs);
+    let mut sequences = 0..;
+    for word in words.split(' ') {
+        let mut options = BatchOptions::default();
+        if word == "k" {
+            (options.producer_id, options.producer_epoch) = (ProducerId(1), ProducerEpoch(0));
+            options.base_sequence = sequences.next().unwrap();
+        }
+        let (mut builder, now) = (BatchBuilder::new(options), fixture.clock.now());
+        for key in word.bytes() {
+            // An upper-case letter is a tombstone.
+            let value = key.is_ascii_lowercase().then_some(&b"v"[..]);
+            builder.append(now.wall, Some(&[key.to_ascii_lowercase()]), value, &[]).unwrap();
+        }
+        let done = Box::new(|_, appended: Result<_, _>| assert!(appended.is_ok()));
+        fixture.partition("c", 0).append(now, builder.finish().unwrap(), AppendOrigin::Client, done);
+    }
+    for _ in 0..2 {
+        fixture.advance(10);
+        fixture.clean_logs();
+    }
+    fixture
+}
+
+/// The base offset and record count of each batch of the first partition.
+fn batches(response: &FetchResponse) -> Vec<(i64, i32)> {
+    let records = response.responses[0].partitions[0].records.clone().unwrap_or_default();
+    BatchIter::new(&records)
+        .map(|it| it.unwrap().header)
+        .map(|it| (it.base_offset.get(), it.record_count))
+        .collect()
+}
+
+#[test]
+fn only_older_versions_get_no_empty_batches() {
+    let fixture = compacted("k k ak k k b k");
+    let fetch = |version, offset, max_bytes| {
+        batches(&fixture.call(version, &FetchRequest { max_bytes, ..request(500, &[("c", &[(0, offset)])]) }))
+    };
+    assert_eq!(fetch(12, 0, 9_999), [(0, 0), (1, 0), (2, 1), (4, 0), (5, 0), (6, 1), (7, 1)]);
+    assert_eq!(fetch(11, 0, 9_999), [(2, 1), (6, 1), (7, 1)]);
+    let committed = FetchRequest { isolation_level: 1, ..request(500, &[("c", &[(0, 0)])]) };
+    assert_eq!(batches(&fixture.call(12, &committed)), fetch(11, 0, 9_999));
+    // The batch at 2 ends at 3, but has no record there.
+    assert_eq!([0, 2, 3, 4].map(|offset| fetch(11, offset, 1)), [[(2, 1)], [(2, 1)], [(6, 1)], [(6, 1)]]);
+}
+
+#[test]
+fn an_empty_batch_at_the_end_is_sent_after_the_wait_or_beside_other_records() {
+    let fixture = compacted("a k k K");
+    fixture.create_topic("other", 1, &[]);
+    let wanted = request(500, &[("c", &[(0, 1)]), ("other", &[(0, 0)])]);
+    let pending = fixture.send(10, &wanted);
+    fixture.advance(500);
+    assert!(pending.lock().is_none());
+    fixture.advance(20);
+    assert_eq!(batches(&take_response(&pending, 10)), [(3, 0)]);
+
+    let early = fixture.call(10, &request(500, &[("c", &[(0, 1)]), ("other", &[(0, 99)])]));
+    assert_eq!(batches(&early), [], "an error has ended the wait");
+
+    fixture.append("other", 0, &[1], BatchOptions::default());
+    let response = fixture.call(10, &FetchRequest { max_bytes: 1, ..wanted });
+    assert_eq!((batches(&response), results(&response)[1].3), (vec![(3, 0)], true));
 }

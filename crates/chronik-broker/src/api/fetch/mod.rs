@@ -37,6 +37,9 @@ use crate::replication::{ANY_REPLICA_READER, ConfirmedEpochs};
 use rack::Rack;
 use read::{FetchLimits, Replica, read_all, record_follower_fetch};
 
+/// How long after `max_wait_ms` a response with only empty batches is sent, if they are hidden otherwise. It must
+/// arrive after kafka-go's own deadline, which `max_wait_ms` rounds down.
+const EMPTY_BATCH_DELAY_MS: i32 = 20;
 /// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 /// The config for the least time that a fetch waits for evicted records.
@@ -185,6 +188,7 @@ impl Api for Fetch {
             },
             replica: replica.filter(|replica| broker.access_control.may_fetch_as(&context, replica.node)),
             any_replica: [request.replica_id, request.replica_state.replica_id].contains(&ANY_REPLICA_READER),
+            hides_empty_batches: hides_empty_batches(&context, &request),
             channel: broker
                 .cluster
                 .controller_channel
@@ -288,6 +292,10 @@ impl Api for Fetch {
             plan.limits.max_wait_ms = plan.limits.max_wait_ms.max(wait_ms);
             plan.limits.min_bytes = plan.limits.min_bytes.max(1);
         }
+        if 0 < plan.limits.max_wait_ms && reading.has_only_empty_batches() {
+            plan.limits.max_wait_ms = plan.limits.max_wait_ms.saturating_add(EMPTY_BATCH_DELAY_MS);
+            plan.limits.min_bytes = plan.limits.min_bytes.max(1);
+        }
         let is_time_up = plan.limits.max_wait_ms <= 0;
         if is_time_up
             || broker.cluster.is_stopping()
@@ -303,6 +311,15 @@ impl Api for Fetch {
             parked::park(broker, context, plan, reading.bytes, &seen_ends);
         }
     }
+}
+
+/// Returns whether the request may come from a consumer that cannot read empty batches (ADR 109): kafka-go uses version
+/// 10, kafkajs 11, and kafka-python 12.
+fn hides_empty_batches(context: &RequestContext, request: &FetchRequest) -> bool {
+    let version_max = if request.isolation_level == READ_COMMITTED { 12 } else { 11 };
+    context.version() <= version_max
+        && request.replica_id == -1
+        && context.fetch_purpose == FetchPurpose::Read
 }
 
 /// Returns the follower that sent the request, if any. Consumers use replica id −1. Tools use other negative ids, and

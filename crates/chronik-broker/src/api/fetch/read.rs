@@ -11,7 +11,7 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 use crate::cluster::ControllerChannel;
 use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
 use crate::partition::{Isolation, PASS_HOLE, Partition, Proof, Reader};
-use crate::partition_reader::{PartitionReader, Records, readable_end};
+use crate::partition_reader::{PartitionReader, Records, Selection, readable_end};
 use crate::remote::{DownloadWaker, Remote};
 use crate::replication::ConfirmedEpochs;
 use crate::reply::{RecordLease, RecordMemory};
@@ -33,6 +33,8 @@ pub(crate) struct FetchLimits {
     pub(crate) replica: Option<Replica>,
     /// Whether it reads from any replica (see [`ANY_REPLICA_READER`](crate::replication::ANY_REPLICA_READER)).
     pub(crate) any_replica: bool,
+    /// Whether the response leaves out empty batches.
+    pub(crate) hides_empty_batches: bool,
     /// The consumer's rack.
     pub(crate) rack: Rack,
     /// Set if the consumer may be redirected to another rack.
@@ -159,6 +161,8 @@ pub(crate) struct Outcome {
     /// The replica to read from instead.
     pub(crate) preferred_replica: Option<NodeId>,
     pub(crate) data: ReadData,
+    /// The part of `data` that is sent.
+    pub(super) selection: Selection,
     /// The offsets that `data` covers.
     pub(crate) offsets: Range<Offset>,
     /// The reservation for `data`, if a consumer reads it from memory.
@@ -186,6 +190,7 @@ impl Outcome {
             diverging_epoch: None,
             preferred_replica: None,
             data: ReadData::Empty,
+            selection: Selection::default(),
             offsets: Offset(0)..Offset(0),
             lease: None,
             aborted: None,
@@ -221,10 +226,12 @@ impl Outcome {
 /// The result of reading all partitions once.
 pub(crate) struct Reading {
     pub(crate) outcomes: Vec<Outcome>,
+    /// The size of the batches, apart from the empty ones that only move a consumer's position.
     pub(crate) bytes: u64,
     /// Whether to respond regardless of `min_bytes`: an existing partition has an error or a redirect, or more data is
     /// already available, for example in the next segment.
     pub(crate) is_urgent: bool,
+    is_timed_out: bool,
 }
 
 impl Reading {
@@ -236,8 +243,24 @@ impl Reading {
     /// Handles the timeout: redirects a consumer that is ahead of this follower's high watermark to the leader. Doing
     /// so earlier would make it alternate between the two brokers while other partitions have records.
     pub(crate) fn time_out(&mut self) {
+        self.is_timed_out = true;
         for outcome in self.outcomes.iter_mut().filter(|outcome| outcome.is_ahead) {
             *outcome = Outcome::error(ErrorCode::OffsetNotAvailable);
+        }
+    }
+
+    /// Returns whether there is an empty batch, and no other.
+    pub(super) fn has_only_empty_batches(&self) -> bool {
+        self.bytes == 0 && self.outcomes.iter().any(|outcome| outcome.selection.is_empty_batch)
+    }
+
+    /// Removes such batches from a response that ends the wait early. kafka-go keeps its position at them only if the
+    /// fetch has timed out.
+    pub(super) fn withhold_empty_batches(&mut self) {
+        if self.bytes == 0 && !self.is_timed_out {
+            for outcome in self.outcomes.iter_mut().filter(|outcome| outcome.selection.is_empty_batch) {
+                (outcome.data, outcome.selection, outcome.len_bytes) = Default::default();
+            }
         }
     }
 }
@@ -245,7 +268,12 @@ impl Reading {
 /// Reads all targets in order, within the limits. The first batch is returned even if it exceeds them, so that a large
 /// batch cannot block a consumer (KIP-74).
 pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
-    let mut reading = Reading { outcomes: Vec::with_capacity(targets.len()), bytes: 0, is_urgent: false };
+    let mut reading = Reading {
+        outcomes: Vec::with_capacity(targets.len()),
+        bytes: 0,
+        is_urgent: false,
+        is_timed_out: false,
+    };
     let max_bytes = u64::try_from(limits.max_bytes).unwrap_or(0);
     let lagging_count = lagging(targets).count();
     let (mut rest, mut has_missed) = (targets.iter(), false);
@@ -280,7 +308,7 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
                 outcome
             }
         };
-        reading.bytes += outcome.len_bytes;
+        reading.bytes += if outcome.selection.is_empty_batch { 0 } else { outcome.len_bytes };
         reading.outcomes.push(outcome);
     }
     reading
@@ -382,6 +410,7 @@ fn try_read(
         diverging_epoch,
         preferred_replica,
         data: ReadData::Empty,
+        selection: Selection::default(),
         offsets: Offset(0)..Offset(0),
         lease: None,
         aborted: (limits.isolation == Isolation::ReadCommitted).then(Vec::new),
@@ -411,6 +440,7 @@ fn try_read(
     };
     let read = match limits.replica {
         Some(_) => reader.read_for_follower(request, &limits.remote, LeaderEpoch(fetch.last_fetched_epoch)),
+        None if limits.hides_empty_batches => reader.read_nonempty(request, &mut outcome.selection),
         None => reader.read(request),
     };
     let read = match read {

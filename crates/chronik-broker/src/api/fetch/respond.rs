@@ -56,7 +56,7 @@ pub(super) fn error(context: RequestContext, error: ErrorCode) {
 }
 
 /// Responds with the data that was read. An incremental response includes only the partitions that changed.
-pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, reading: Reading) {
+pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, mut reading: Reading) {
     if plan.limits.replica.is_none() && !broker.quotas.try_charge_fetch(&context, reading.bytes) {
         // The client fetches this data again after the throttle time. An existing session continues, but no new one is
         // created.
@@ -67,6 +67,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
         send(context, FetchResponse { session_id, ..Default::default() });
         return;
     }
+    reading.withhold_empty_batches();
     let by_id = context.version() >= TOPIC_ID_VERSION;
     let shared_session = match &plan.session {
         FetchContext::Sessionless => None,
@@ -188,7 +189,12 @@ fn to_partition_response(index: i32, outcome: Outcome) -> FetchPartitionResponse
             }
             batches.into_iter().map(RecordData::Memory).collect()
         }
-        ReadData::File(region) => vec![RecordData::File(Box::new(region))],
+        ReadData::File(region) if outcome.selection.regions.is_empty() => {
+            vec![RecordData::File(Box::new(region))]
+        }
+        ReadData::File(_) => {
+            outcome.selection.regions.into_iter().map(Box::new).map(RecordData::File).collect()
+        }
     };
     partition_response
 }
