@@ -265,11 +265,12 @@ settings! {
         /// lowered to one per 16 KiB of `memory.bytes`.
         "max.transactional.ids" max_transactional_ids: u64 = "200000" in 1..=LONG => Dynamic;
         /// The maximum number of producer ids that one partition tracks. Its leader rejects batches from further
-        /// producers.
+        /// producers, unless their user has few and they fit into a reserve of another quarter.
         "max.producers.per.partition" max_producers_per_partition: u64 = "200000" in 1..=LONG => Dynamic;
         /// The maximum number of producer ids that all replicas on this node track in total; a producer counts once for
-        /// each partition that it writes to. At the limit, leaders reject producers that are new to a partition. The
-        /// default is lowered to one per 3 KiB of `memory.bytes`.
+        /// each partition that it writes to. At the limit, leaders reject producers that are new to a partition, unless
+        /// their user has few in that topic and they fit into a reserve of another quarter. The default is lowered to
+        /// one per 3 KiB of `memory.bytes`.
         "max.producer.states" max_producer_states: u64 = "20000000" in 1..=LONG => Dynamic;
         /// The maximum number of delegation tokens in the cluster; further tokens are rejected.
         "max.delegation.tokens" max_delegation_tokens: u64 = "20000" in 1..=LONG => Dynamic;
