@@ -257,6 +257,9 @@ def test_each_record_is_read_once(broker: Daemon, tmp_path: Path, reader: str, s
             for process in processes:
                 process.kill()
                 process.wait()
+            # Kafka's DumpLogSegments, which checks the remaining logs, rejects a time index entry of an empty batch.
+            for topic in topics:
+                wire.delete_topic(client.any(), topic.name)
 
 
 def test_erased_key_leaves_the_disk_of_a_quiet_topic(broker: Daemon) -> None:
