@@ -64,7 +64,7 @@ fn a_copied_history_keeps_only_its_latest_producers_near_a_limit() {
         for offset in 0..300 {
             copy(&node.log(), offset, if offset == 299 { BASE_MS } else { OLD_MS });
         }
-        assert_eq!(producers_after(&node, 1), Vec::from_iter(expected));
+        assert_eq!(producers_after(&node, 1), expected.collect::<Vec<_>>());
     }
 }
 
