@@ -3,6 +3,8 @@
 //! A client may bring an offset together with an epoch of the source. Epochs are divided into ranges, and a mirror uses
 //! a higher range than its source. An epoch outside that range is foreign, and ends where the copied records end.
 
+use std::ops::Range;
+
 /// The number of epochs in a range. Stored mirrors depend on it.
 const RANGE: i32 = 100_000;
 /// How far a promotion raises an epoch if the source's is unknown.
@@ -35,6 +37,15 @@ pub fn last_copied(client: i32, current: i32, promoted: Option<i32>) -> Option<i
         last < RANGE || client < range_start(last)
     };
     (0 <= client && is_foreign).then_some(last)
+}
+
+/// Whether a client's epoch that may be the source's belongs to the deleted topic that the mirror has replaced (ADR 110).
+///
+/// That topic used the last range of the `foreign` epochs. If the source is in a higher one, it was a mirror of that topic,
+/// and has the same records. `last` is the result of [`last_copied`].
+pub fn is_replaced(client: i32, foreign: &Range<i32>, last: i32) -> bool {
+    let range = client / RANGE;
+    foreign.contains(&client) && range == (foreign.end - 1) / RANGE && last / RANGE <= range + 1
 }
 
 #[cfg(test)]
@@ -73,6 +84,20 @@ mod tests {
             ("failback", 110_001, 200_001, Some(200_001), Some(200_000)),
         ] {
             assert_eq!(last_copied(client, current, first), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn epochs_of_a_replaced_topic_do_not_pass_for_those_of_the_source() {
+        for (case, client, foreign, last, expected) in [
+            ("a new name", 0, 0..0, 100_000, false),
+            ("an ordinary topic was replaced", 2, 0..3, 100_000, true),
+            ("not raised yet", 2, 0..3, 3, true),
+            ("only the source has reached the epoch", 3, 0..3, 100_000, false),
+            ("a mirror was replaced", 2, 0..100_003, 100_003, false),
+            ("failback", 2, 0..3, 200_000, false),
+        ] {
+            assert_eq!(is_replaced(client, &foreign, last), expected, "{case}");
         }
     }
 

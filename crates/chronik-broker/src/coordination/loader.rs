@@ -237,9 +237,7 @@ impl<C: Coordinator> Job<C> {
                 let mut coordinator = loader.new_coordinator(partitions);
                 let image = partitions.cluster.metadata.image();
                 coordinator.set_restored_ends(image.restored_ends(partition.key()));
-                let state =
-                    image.topic_by_id(partition.topic_id).and_then(|it| it.partition(partition.index));
-                if let Some(epoch) = state.and_then(|state| partitions.cluster.loss_epoch(&image, state)) {
+                if let Some(epoch) = partitions.cluster.loss_epoch(&image, partition.key()) {
                     coordinator.set_loss_offset(partition.start_of_epoch(epoch));
                 }
                 Ok(none.insert(Load::new(partition, coordinator, end)))

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use chronik_coordinator::Producer;
 use chronik_link::epochs;
 use chronik_log::{AppendError, AppendOrigin, AppendResults, EpochEndOffset, LogError, TransactionNumber};
-use chronik_metadata::{MetadataImage, MirrorImage, MirrorReset, MirrorState};
+use chronik_metadata::{MetadataImage, MirrorImage, MirrorReset, MirrorState, TopicImage};
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, patch_append};
 use chronik_replication::Phase;
 use chronik_types::{LeaderEpoch, Now, Offset};
@@ -29,21 +29,32 @@ impl Partition {
     }
 
     /// The end of a client's leader epoch, given `end_of` for local epochs. An epoch of a link's source ends with the
-    /// copied records (ADR 58).
+    /// copied records (ADR 58), and one of a deleted topic of this name ends before the first record (ADR 110).
     pub(crate) fn client_epoch_end(
         &self,
         leader_epoch: LeaderEpoch,
         end_of: impl FnOnce(LeaderEpoch) -> Option<EpochEndOffset>,
     ) -> Option<EpochEndOffset> {
-        match self.last_copied_epoch(leader_epoch) {
-            Some(last) => end_of(last).map(|end| EpochEndOffset { leader_epoch, ..end }),
-            None => end_of(leader_epoch),
+        let image = self.services.metadata.image();
+        let Some(topic) = image.topic_by_id(self.topic_id) else { return end_of(leader_epoch) };
+        if let Some(last) = self.last_copied_epoch(&image, topic, leader_epoch) {
+            return end_of(last).map(|end| EpochEndOffset { leader_epoch, ..end });
         }
+        let end = end_of(leader_epoch)?;
+        // Only an undeleted topic has records of earlier epochs.
+        if end.leader_epoch < leader_epoch && topic.foreign_epochs.contains(&leader_epoch.get()) {
+            return Some(EpochEndOffset { leader_epoch, end_offset: self.log.retained_start_offset() });
+        }
+        Some(end)
     }
 
-    fn last_copied_epoch(&self, client: LeaderEpoch) -> Option<LeaderEpoch> {
-        let image = self.services.metadata.image();
-        let mirror = image.mirror(image.topic_by_id(self.topic_id)?)?;
+    fn last_copied_epoch(
+        &self,
+        image: &MetadataImage,
+        topic: &TopicImage,
+        client: LeaderEpoch,
+    ) -> Option<LeaderEpoch> {
+        let mirror = image.mirror(topic)?;
         // A partition that was added after the promotion has no copied records.
         let promoted = if mirror.state() == MirrorState::Promoted {
             Some(mirror.promoted_epoch(self.index)?.get())
@@ -52,7 +63,9 @@ impl Partition {
         };
         let current = self.log.latest_epoch()?.get();
         // The log may not have begun the promotion's epoch yet.
-        epochs::last_copied(client.get(), current, promoted).map(|last| LeaderEpoch(last.min(current)))
+        let last = epochs::last_copied(client.get(), current, promoted)?;
+        (!epochs::is_replaced(client.get(), &topic.foreign_epochs, last))
+            .then_some(LeaderEpoch(last.min(current)))
     }
 
     /// Before format 17, plans a reset that only this broker makes, in case that it leads in the reset's epoch.

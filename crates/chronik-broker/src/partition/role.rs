@@ -256,7 +256,10 @@ impl Partition {
         self.log.guard_gaps(Offset(head.map_or(0, |head| head.start_offset)));
         self.log.begin_epoch(state.leader_epoch)?;
         self.follow_mirror_state(now, leader_context.image, state.leader_epoch)?;
-        if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
+        let topic = leader_context.image.topic_by_id(self.topic_id);
+        if topic.is_some_and(|topic| topic.first_leader_epoch() < state.leader_epoch)
+            && state.replicas.len() > 1
+        {
             self.log.record_election(now);
         }
         if let Some(epoch) = state.recovery_epoch {

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::TRANSACTIONS_TOPIC;
+use chronik_metadata::PartitionKey;
 use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
@@ -85,9 +86,10 @@ impl HangingTransactions {
     /// When this broker first saw the latest loss of a coordinator's records, if there was one.
     fn loss_seen_at(&self, now: Now) -> Option<MonotonicMs> {
         let (cluster, image) = (&self.partitions.cluster, self.partitions.cluster.metadata.image());
-        let shards = image.topic(TRANSACTIONS_TOPIC)?.partitions();
+        let topic = image.topic(TRANSACTIONS_TOPIC)?;
+        let loss_epoch = |index| cluster.loss_epoch(&image, PartitionKey { topic_id: topic.id, index });
         let epochs: Vec<_> =
-            shards.filter_map(|(index, state)| Some((index, cluster.loss_epoch(&image, state)?))).collect();
+            topic.partitions().filter_map(|(index, _)| Some((index, loss_epoch(index)?))).collect();
         let mut losses = self.losses.lock();
         if losses.0 != epochs {
             *losses = (epochs, now.monotonic);

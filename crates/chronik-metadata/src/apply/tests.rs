@@ -1,6 +1,7 @@
 //! Tests for the effects and rejections of each command.
 
 mod counters;
+mod first_epochs;
 mod links;
 mod min_isr;
 mod remote;

@@ -156,6 +156,8 @@ impl Record for UndeleteTopic {
                 RestoreHead { partition, head }.apply(draft)?;
             }
         }
+        let foreign = &mut draft.topic_mut(topic_id)?.foreign_epochs;
+        foreign.start = epochs.iter().copied().fold(0, i32::max).min(foreign.end);
         if let Some(old) = &deleted.mirror {
             let is_promoted = old.state() == MirrorState::Promoted;
             let mirror = MirrorImage {

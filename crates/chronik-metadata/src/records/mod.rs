@@ -17,6 +17,7 @@ mod delegation_token;
 mod deleted_topic;
 mod deletion;
 mod feature;
+pub(crate) mod first_epochs;
 mod link;
 mod member;
 mod min_isr;
@@ -66,6 +67,7 @@ pub use feature::{
     GROUP_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SetFeatureLevel,
     SupportedFeature,
 };
+pub use first_epochs::FIRST_EPOCH_FORMAT;
 pub use link::{
     BeginLeaderEpoch, LINK_FORMAT, LINK_OPTIONS_FORMAT, LinkImage, LinkSettings, MirrorImage, MirrorState,
     RemoveLink, RestoreMirror, SetLink, SetMirror, TopicIdMessage,
@@ -290,6 +292,8 @@ records! {
         105 SetSafeMinIsr,
         110 ResetMirror,
     }
+    // No new command: a deletion records the leader epochs of the topic's name.
+    format 18 {}
 }
 
 macro_rules! sections {
@@ -338,6 +342,7 @@ sections! {
     tables: table::Tables,
     safe_min_isr: min_isr::SafeMinIsr,
     mirror_resets: mirror_reset::ResetSection,
+    first_epochs: first_epochs::FirstEpochs,
 }
 
 macro_rules! topic_id_field {

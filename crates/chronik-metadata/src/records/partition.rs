@@ -2,7 +2,7 @@
 //!
 //! | command | leader | ISR | leader epoch | partition epoch |
 //! |---|---|---|---|---|
-//! | `AssignPartition` | none | empty | −1 | 0 |
+//! | `AssignPartition` | none | empty | the topic's first, minus 1 | 0 |
 //! | `SetPartitionLeader` from the ISR | as given | same | +1 | +1 |
 //! | `SetPartitionLeader`, ISR empty or `unclean` | as given | only the leader | +1 | +1 |
 //! | `SetPartitionLeader` from the ELR | as given | only the leader; the others join the ELR | +1 | +1 |
@@ -114,7 +114,7 @@ impl Record for AssignPartition {
             moving: None,
             wanted: self.wanted,
             dropped: Arc::default(),
-            leader_epoch: LeaderEpoch::NONE,
+            leader_epoch: LeaderEpoch(topic.first_leader_epoch().get().saturating_sub(1)),
             partition_epoch: PartitionEpoch(0),
         });
         topic.partitions.push_back_mut(assigned);
@@ -653,7 +653,7 @@ pub struct PartitionImage {
     pub wanted: Option<u32>,
     /// The replicas that were removed in the current leader epoch (MOVE-3).
     pub dropped: Arc<[NodeId]>,
-    /// Counts the leaders; −1 before the first.
+    /// Counts the leaders from [`super::TopicImage::first_leader_epoch`] on; one less before the first.
     pub leader_epoch: LeaderEpoch,
     /// META-2: counts the changes of this partition.
     pub partition_epoch: PartitionEpoch,

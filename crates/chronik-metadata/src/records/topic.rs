@@ -1,15 +1,15 @@
 //! Topics: creation and deletion.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use chronik_types::{PartitionIndex, TopicId, TopicPartition, validate_topic_name};
+use chronik_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition, validate_topic_name};
 use prost::Message;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync, VectorSync};
 
 use super::partition::PartitionMessage;
-use super::{Record, Section, join, split};
+use super::{FIRST_EPOCH_FORMAT, Record, Section, join, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
@@ -81,6 +81,7 @@ impl Record for CreateTopic {
             id,
             requested_partition_count: self.requested_partition_count,
             requested_replication_factor: self.requested_replication_factor,
+            foreign_epochs: 0..draft.next.sections.first_epochs.take(&name),
             partitions: VectorSync::new_sync(),
         };
         draft.names.insert(Arc::clone(&name), Some(id));
@@ -115,7 +116,11 @@ impl DeleteTopic {
 impl Record for DeleteTopic {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let topic_id = self.topic_id();
-        let name = Arc::clone(&draft.topic_mut(topic_id)?.name);
+        let topic = draft.topic_mut(topic_id)?.clone();
+        if FIRST_EPOCH_FORMAT <= draft.next.format_version() {
+            draft.next.sections.first_epochs.record(&topic);
+        }
+        let name = topic.name;
         draft.names.insert(Arc::clone(&name), None);
         draft.topics.insert(topic_id, None);
         draft.touched.topics.insert(topic_id);
@@ -166,10 +171,18 @@ pub struct TopicImage {
     pub requested_partition_count: i32,
     /// The replication factor requested at creation, or the smallest replica count at the upgrade to format 3.
     pub requested_replication_factor: i32,
+    /// The leader epochs that other topics of this name may have used. Those below belong to the records of an undeleted
+    /// topic, and those above to this one.
+    pub foreign_epochs: Range<i32>,
     pub(super) partitions: VectorSync<Arc<PartitionImage>>,
 }
 
 impl TopicImage {
+    /// The epoch of each partition's first leader.
+    pub fn first_leader_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(self.foreign_epochs.end)
+    }
+
     /// The partition of this number.
     pub fn partition(&self, partition: PartitionIndex) -> Option<&Arc<PartitionImage>> {
         self.partitions.get(usize::try_from(partition.get()).ok()?)
@@ -301,6 +314,10 @@ struct TopicMessage {
     requested_replication_factor: i32,
     #[prost(message, repeated, tag = "6")]
     partitions: Vec<PartitionMessage>,
+    #[prost(int32, tag = "7")]
+    first_foreign_epoch: i32,
+    #[prost(int32, tag = "8")]
+    first_leader_epoch: i32,
 }
 
 /// This section's fields in a snapshot.
@@ -340,6 +357,8 @@ fn topic_message(topic: &TopicImage) -> TopicMessage {
         requested_partition_count: topic.requested_partition_count,
         requested_replication_factor: topic.requested_replication_factor,
         partitions: topic.partitions.iter().map(|partition| partition.to_message()).collect(),
+        first_foreign_epoch: topic.foreign_epochs.start,
+        first_leader_epoch: topic.foreign_epochs.end,
     }
 }
 
@@ -353,6 +372,7 @@ fn topic_from(message: TopicMessage) -> Result<TopicImage, SnapshotError> {
         id: TopicId(join(message.id_high, message.id_low)),
         requested_partition_count: message.requested_partition_count,
         requested_replication_factor: message.requested_replication_factor,
+        foreign_epochs: message.first_foreign_epoch..message.first_leader_epoch,
         partitions,
     })
 }

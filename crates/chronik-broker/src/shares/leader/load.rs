@@ -16,20 +16,29 @@ impl ShareLeader {
     pub(super) fn load(self: &Arc<Self>, now: Now, shares: &Shares) {
         let cluster = &shares.partitions.cluster;
         let image = cluster.metadata.image();
-        let state = image.topic_by_id(self.id.topic_id).and_then(|it| it.partition(self.partition.index));
-        let Some(loss_epoch) = state.and_then(|state| cluster.loss_epoch(&image, state)) else {
+        let first_epoch = image.topic_by_id(self.id.topic_id).map(|topic| topic.first_leader_epoch());
+        let Some((first_epoch, loss_epoch)) =
+            first_epoch.zip(cluster.loss_epoch(&image, self.partition.key()))
+        else {
             return self.read_state(now);
         };
         self.call(now, StateRequest::Summarize, move |leader, now, result| match result {
-            Ok(stored) => leader.truncate_state(now, &stored, loss_epoch),
+            Ok(stored) => leader.truncate_state(now, &stored, first_epoch, loss_epoch),
             Err(error) => leader.failed(now, error),
         });
     }
 
-    fn truncate_state(self: &Arc<Self>, now: Now, stored: &ShareState, loss_epoch: LeaderEpoch) {
+    fn truncate_state(
+        self: &Arc<Self>,
+        now: Now,
+        stored: &ShareState,
+        first_epoch: LeaderEpoch,
+        loss_epoch: LeaderEpoch,
+    ) {
         let &ShareState { state_epoch, leader_epoch, start_offset, .. } = stored;
         let precedes_loss = start_offset != NO_START_OFFSET && (0..loss_epoch.get()).contains(&leader_epoch);
-        let end = self.partition.log().end_offset_for_epoch(LeaderEpoch(leader_epoch));
+        // A state that no leader has read has epoch 0, also in a recreated topic.
+        let end = self.partition.log().end_offset_for_epoch(LeaderEpoch(leader_epoch).max(first_epoch));
         let Some(end) = end.filter(|_| precedes_loss) else { return self.read_state(now) };
         // A deposed leader may have truncated its log.
         if self.retire_if_deposed(now).is_err() {
