@@ -115,6 +115,7 @@ class Populator:
         self.moved()
         # One group config is in the snapshot, and `consumer_group` puts another in the log.
         self.group_config(LIVE_GROUP, "consumer.session.timeout.ms", 2 * HOUR_MS)
+        self.deleted_topic("deleted-early", "replaced-early")
         self.metadata_snapshot()
         self.groups()
         self.consumer_group()
@@ -122,7 +123,7 @@ class Populator:
         self.streams_group()
         self.settings()
         self.users_and_quotas()
-        self.deleted_topic()
+        self.deleted_topic("deleted", "replaced")
         self.admin.close()
 
     def topic(self, name: str, partitions: int = 1, /, **configs: str) -> None:
@@ -296,14 +297,14 @@ class Populator:
             if (code := reader.i16()) != 0:
                 raise RuntimeError(f"a quota for {kind} {entity}: error {code}, {reader.string()}")
 
-    def deleted_topic(self) -> None:
+    def deleted_topic(self, deleted: str, replaced: str) -> None:
         """Delete two topics, and create one of them again."""
-        for name in ("deleted", "replaced"):
+        for name in (deleted, replaced):
             self.topic(name)
             self.client.produce(name, 0, encode(numbered_records(1)))
             self.admin.delete_topics([name])
-        self.topic("replaced")
-        self.client.produce("replaced", 0, encode(numbered_records(2)))
+        self.topic(replaced)
+        self.client.produce(replaced, 0, encode(numbered_records(2)))
 
 
 def pack(archive: Path, directory: Path) -> None:

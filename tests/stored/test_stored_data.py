@@ -15,6 +15,7 @@ import pytest
 import streams_client
 from archives import unpack
 from batch_client import Client, Producer, Record, encode
+from brokers import Brokers, Topic
 from cli_tool import LONG_TIMEOUTS, Tool
 from generate import (
     LIVE_GROUP,
@@ -34,6 +35,7 @@ from stored_contents import Contents, check_same, read, read_file
 from checks import expect
 from cluster import Cluster, Node, catch_up, eventually, retried
 from daemon import Chronik
+from schema_codec import Schemas
 
 pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chronik_only]
 
@@ -162,6 +164,21 @@ def test_data_of_a_killed_node_opens_unchanged(binary: Path, name: str) -> None:
             raise
         finally:
             broker.kill()
+
+
+@pytest.mark.parametrize("name", [name for name in FORMATS if int(name.removeprefix("format-")) >= 18])
+def test_names_of_deleted_topics_keep_their_leader_epochs(binary: Path, tmp_path: Path, name: str) -> None:
+    """The topics that end in `early` were deleted before the metadata snapshot."""
+    broker = Chronik(binary, tmp_path / "data")
+    broker.settings = SETTINGS
+    unpack(HERE / name / "node.tar.xz", broker.data_dir)
+    try:
+        broker.start()
+        brokers = Brokers(Schemas(), [broker])
+        topics = [Topic.create(brokers, name=topic) for topic in ("unused", "deleted", "deleted-early")]
+        expect("the leader epochs", [topic.leader_epoch() for topic in topics], [0, 1, 1])
+    finally:
+        broker.kill()
 
 
 def await_in_sync(cluster: Cluster) -> None:
