@@ -63,6 +63,16 @@ def test_offsets_of_unknown_groups_and_topics_are_described_without_errors(group
     assert group.offsets([0]) == {0: (-1, -1)}
 
 
+def test_offset_that_is_set_before_the_first_fetch_applies_in_a_recreated_topic(
+    brokers: Brokers, group: ShareGroup, topic: Topic
+) -> None:
+    topic.delete()
+    group.topic = Topic.create(brokers, name=topic.name)
+    group.topic.produce(3, 3)
+    assert group.alter_offsets({0: 3}) == Error.NONE
+    assert new_session(group).acquire() == deliveries(3, 5)
+
+
 def test_altered_offsets_replace_the_state_of_those_partitions(group: ShareGroup, topic: Topic) -> None:
     topic.grow(2)
     topic.produce(6)
