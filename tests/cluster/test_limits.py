@@ -270,7 +270,8 @@ def test_new_groups_are_refused_at_the_limit(binary: Path, is_long: bool) -> Non
     with limited_node(binary, is_long, "max.groups") as (node, connection, limit):
         expect_bounded(commit(connection, (f"g{number}" for number in range(limit + 1_000))), limit)
         expect_reported(node, "max.groups")
-        assert f"has reached its limit of {limit} for max.groups" in doctor_limits(binary, node)
+        report = " ".join(doctor_limits(binary, node).split())
+        assert f"has reached its limit of {limit} for max.groups" in report and "groups start with 'g'" in report
         expect("an existing group", commit(connection, ["g0"]), {0: 1})
         connection.request(DELETE_GROUPS, 0, array(*(string(f"g{number}") for number in range(1, WINDOW + 2))))
         expect("a new group after deletions", commit(connection, ["new"]), {0: 1})

@@ -13,7 +13,7 @@ use crate::checks::{
     Finding, Level, REMOTE_CHECK, check_cluster_ids, is_rebalance_stalled, run_http_checks,
     run_protocol_checks, run_sample_checks,
 };
-use crate::checks::{acls, configs, identity, links, schemas, tables};
+use crate::checks::{acls, client_limits, configs, identity, links, schemas, tables};
 use crate::configs::BrokerSettings;
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
@@ -189,6 +189,7 @@ pub fn doctor(
         findings.splice(..0, clusters.into_iter().flat_map(join_thread).chain(join_thread(protocol_checks)));
         (findings, join_thread(event_fetch).unwrap_or_default().events)
     });
+    client_limits::name_sources(&mut findings, client, &snapshot.groups, Deadline::after(limit));
     // These checks are mentioned only if they apply to the cluster and the user, or are named.
     let is_named = !only.is_empty();
     let settings = LazyCell::new(|| BrokerSettings::fetch(client, Deadline::after(limit)));

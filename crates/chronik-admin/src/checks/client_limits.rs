@@ -1,8 +1,12 @@
 //! The part of the `limits` check that covers the limits on clients and their state. It reads `/metrics`.
 
+use chronik_client::{Client, Deadline};
+
 use super::host::{LIMITS, USED_PERCENT_MAX};
 use super::scrape::labelled;
 use super::{Finding, Subject};
+use crate::groups::GroupList;
+use crate::transactions::list_transactions;
 
 /// The limits whose usage is the highest value since the node started. They are never errors, because it may have
 /// fallen since.
@@ -37,6 +41,42 @@ pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Adds the prefix that most ids share to the findings on groups and transactional ids. It identifies an application that
+/// uses a new id for each task, and so exhausts a limit for all others.
+pub(crate) fn name_sources(
+    findings: &mut [Finding],
+    client: &Client,
+    groups: &GroupList,
+    deadline: Deadline,
+) {
+    for finding in findings.iter_mut().filter(|finding| finding.check == LIMITS) {
+        let source = if finding.sentence.contains("max.group") {
+            majority_prefix("groups", &groups.groups.iter().map(|group| &*group.id).collect::<Vec<_>>())
+        } else if finding.sentence.contains("max.transactional.ids") {
+            let listed = list_transactions(client, &[], deadline).unwrap_or_default();
+            majority_prefix(
+                "transactional ids",
+                &listed.iter().map(|it| &*it.transactional_id).collect::<Vec<_>>(),
+            )
+        } else {
+            None
+        };
+        finding.sentence.extend(source);
+    }
+}
+
+/// Describes the longest prefix that more than half of the sorted `ids` share, without its trailing digits.
+fn majority_prefix(noun: &str, ids: &[&str]) -> Option<String> {
+    let prefixes = ids.iter().zip(ids.iter().skip(ids.len() / 2)).filter_map(|(first, last)| {
+        let shared = first.chars().zip(last.chars()).take_while(|(left, right)| left == right);
+        first.get(..shared.map(|(character, _)| character.len_utf8()).sum())
+    });
+    let prefix = prefixes.max_by_key(|prefix| prefix.len())?.trim_end_matches(|it: char| it.is_ascii_digit());
+    let count = ids.iter().filter(|id| id.starts_with(prefix)).count();
+    (!prefix.is_empty())
+        .then(|| format!("; {count} of the cluster's {} {noun} start with '{prefix}'", ids.len()))
 }
 
 fn advice(limit: &str) -> String {
@@ -83,6 +123,16 @@ mod tests {
         assert_eq!(check(&[(1, text)])[0].level, Level::Warning);
         let text = format!("{text}chronik_limit_refusals_total{{setting=\"a\"}} 3\n");
         assert_eq!(check(&[(1, &text)])[0].level, Level::Error);
+    }
+
+    #[test]
+    fn prefix_is_named_only_if_most_ids_share_it() {
+        let leaked = ["billing", "job-é10", "job-é11", "job-é12", "payments"];
+        let expected = "; 3 of the cluster's 5 groups start with 'job-é'";
+        assert_eq!(majority_prefix("groups", &leaked).as_deref(), Some(expected));
+        for ids in [&leaked[..0], &["billing", "job-1", "job-2", "payments"]] {
+            assert_eq!(majority_prefix("groups", ids), None);
+        }
     }
 
     #[test]

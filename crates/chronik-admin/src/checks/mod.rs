@@ -6,7 +6,7 @@ mod advertised;
 mod audit;
 mod balance;
 mod build;
-mod client_limits;
+pub(crate) mod client_limits;
 mod clusters;
 pub(crate) mod configs;
 mod data;
