@@ -157,31 +157,25 @@ impl Quotas {
         }
     }
 
-    /// Charges a fetch response's bytes. Returns false if the client must be throttled instead, and gets an empty
-    /// response.
-    pub(crate) fn try_charge_fetch(&self, context: &RequestContext, amount: u64) -> bool {
-        let Some(quotas) = self.of(context).filter(|_| context.quota == Quota::Fetch) else { return true };
-        let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Fetch) else { return true };
+    /// Returns whether a consumer may get records, and throttles it otherwise. Only its debt decides, so that a response of
+    /// any size is served in its turn.
+    pub(crate) fn admit_fetch(&self, context: &RequestContext) -> bool {
+        let Some(quotas) = self.of(context) else { return true };
         let now = context.now.monotonic;
-        let amount = number(usize::try_from(amount).unwrap_or(usize::MAX));
-        match meter.try_spend(now.0, amount, *rate, self.burst_ms()) {
-            Ok(()) => true,
-            Err(throttle_ms) => {
-                self.mute(&context.connection, now, &quotas, throttle_ms);
-                false
-            }
-        }
+        let debt_ms = self.debt_ms(now, &quotas, QuotaKind::Fetch);
+        self.mute(&context.connection, now, &quotas, debt_ms);
+        debt_ms == 0
     }
 
-    /// Charges the bytes of a share fetch. Its records are locked already, so they are sent even if it is throttled.
-    pub(crate) fn charge_share_fetch(&self, context: &RequestContext, amount: u64) {
+    /// Charges the bytes of an admitted fetch, whose response reports the throttle.
+    pub(crate) fn charge_fetch(&self, context: &RequestContext, amount: u64) {
         let Some(quotas) = self.of(context) else { return };
         let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Fetch) else { return };
         let (now, amount) = (context.now.monotonic, number(usize::try_from(amount).unwrap_or(usize::MAX)));
         self.mute(&context.connection, now, &quotas, meter.spend(now.0, amount, *rate, self.burst_ms()));
     }
 
-    /// Returns the largest fetch response that the client's quota can ever allow, in bytes.
+    /// Returns the size limit of a fetch response, in bytes: one burst of the client's quota. A larger batch is sent alone.
     pub(crate) fn amount_max(&self, context: &RequestContext) -> i32 {
         let quotas = self.of(context).filter(|_| context.quota == Quota::Fetch);
         let rate = quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Fetch)).map(|quota| quota.rate);

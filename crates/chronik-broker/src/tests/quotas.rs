@@ -142,14 +142,33 @@ fn a_throttled_consumer_gets_an_empty_response_and_a_replica_is_not_throttled() 
     let first: FetchResponse = fixture.call(12, &fetch(0, 0));
     assert_eq!((fetched(&first), first.throttle_time_ms), ((ErrorCode::None, true), 0));
     let second: FetchResponse = fixture.call(12, &fetch(first.session_id, 1));
-    assert!(second.responses.is_empty() && 0 < second.throttle_time_ms, "{second:?}");
-    assert_eq!(second.session_id, first.session_id, "the session is kept");
-    fixture.advance(u64::try_from(second.throttle_time_ms).unwrap());
-    assert_eq!(fetched(&fixture.call(12, &fetch(first.session_id, 2))), (ErrorCode::None, true));
+    assert!(fetched(&second).1 && 0 < second.throttle_time_ms, "{second:?}");
+    let third: FetchResponse = fixture.call(12, &fetch(first.session_id, 2));
+    assert!(third.responses.is_empty() && third.throttle_time_ms == second.throttle_time_ms, "{third:?}");
+    assert_eq!(third.session_id, first.session_id, "the session is kept");
+    fixture.advance(u64::try_from(third.throttle_time_ms).unwrap());
+    assert_eq!(fetched(&fixture.call(12, &fetch(first.session_id, 3))), (ErrorCode::None, true));
     connect_with(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
     for _ in 0..5 {
         let served: FetchResponse = fixture.call(12, &fetch(0, -1));
         assert_eq!((fetched(&served), served.throttle_time_ms), ((ErrorCode::None, true), 0));
+    }
+}
+
+#[test]
+fn a_batch_above_the_burst_is_delivered_and_a_new_connection_does_not_escape_its_debt() {
+    let mut fixture = fixture();
+    fixture.append("orders", 0, &[1], BatchOptions::default());
+    set(&fixture, &user(None), "consumer_byte_rate", 1.0);
+    for _ in 0..3 {
+        connect_as(&mut fixture, "al");
+        let served: FetchResponse = fixture.call(12, &fetch(0, -1));
+        assert!(fetched(&served).1 && 10_000 < served.throttle_time_ms, "{served:?}");
+        fixture.advance(u64::try_from(served.throttle_time_ms - 1).unwrap());
+        connect_as(&mut fixture, "al");
+        let early: FetchResponse = fixture.call(12, &fetch(0, -1));
+        assert_eq!((early.responses.len(), early.throttle_time_ms), (0, 1));
+        fixture.advance(1);
     }
 }
 

@@ -57,7 +57,8 @@ pub(super) fn error(context: RequestContext, error: ErrorCode) {
 
 /// Responds with the data that was read. An incremental response includes only the partitions that changed.
 pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, reading: Reading) {
-    if plan.limits.replica.is_none() && !broker.quotas.try_charge_fetch(&context, reading.bytes) {
+    let is_consumer = plan.limits.replica.is_none();
+    if is_consumer && !broker.quotas.admit_fetch(&context) {
         // The client fetches this data again after the throttle time. An existing session continues, but no new one is
         // created.
         let session_id = match &plan.session {
@@ -66,6 +67,9 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
         };
         send(context, FetchResponse { session_id, ..Default::default() });
         return;
+    }
+    if is_consumer {
+        broker.quotas.charge_fetch(&context, reading.bytes);
     }
     let by_id = context.version() >= TOPIC_ID_VERSION;
     let shared_session = match &plan.session {

@@ -185,7 +185,7 @@ fn read_and_respond(broker: &Arc<Broker>, mut context: RequestContext, plan: Pla
     if plan.partitions.is_empty()
         || context.connection.is_closed()
         || !broker.shares.is_open(&plan.member, plan.session_id)
-        || !broker.quotas.try_charge_fetch(&context, 0)
+        || !broker.quotas.admit_fetch(&context)
     {
         return respond::send(broker, context, &settings, plan.acknowledged, results);
     }
@@ -302,6 +302,6 @@ fn acquire(
             }
         }
     }
-    broker.quotas.charge_share_fetch(context, budget.used_bytes);
+    broker.quotas.charge_fetch(context, budget.used_bytes);
     awaited
 }
