@@ -4,9 +4,10 @@
 //! its first bytes are inspected: a node is admitted at once, and a client waits for a permit. If the queue is full,
 //! its oldest entry is evicted, so that the new connection can be inspected too.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,41 +30,77 @@ const PEEK_BYTES: usize = 64;
 /// The size of a request's length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// A bounded queue of waiting connections, oldest first.
+/// A bounded queue of waiting connections.
 #[derive(Debug)]
 pub(crate) struct AdmissionQueue {
     capacity: usize,
-    entries: Mutex<VecDeque<Arc<Notify>>>,
-    /// Written before `entries` is emptied, and read under its lock.
-    is_closed: AtomicBool,
+    entries: Mutex<Entries>,
+}
+
+#[derive(Debug, Default)]
+struct Entries {
+    /// Each address's connections, by their order of arrival. No map is empty.
+    by_address: BTreeMap<Option<IpAddr>, BTreeMap<u64, Arc<Notify>>>,
+    count: usize,
+    last_id: u64,
+    is_closed: bool,
+}
+
+impl Entries {
+    fn remove(&mut self, address: Option<IpAddr>, id: u64) -> Option<Arc<Notify>> {
+        let own = self.by_address.get_mut(&address)?;
+        let evicted = own.remove(&id)?;
+        if own.is_empty() {
+            self.by_address.remove(&address);
+        }
+        self.count -= 1;
+        Some(evicted)
+    }
+
+    /// Evicts the oldest connection of the address with the most, so that one client's flood spares the others.
+    fn evict(&mut self) -> Option<()> {
+        let oldest = self
+            .by_address
+            .iter()
+            .filter_map(|(address, own)| Some((own.len(), Reverse(*own.first_key_value()?.0), *address)));
+        let (_, Reverse(id), address) = oldest.max()?;
+        self.remove(address, id).map(|evicted| evicted.notify_one())
+    }
 }
 
 impl AdmissionQueue {
     /// Creates a queue with this capacity.
     pub(crate) fn new(capacity: usize) -> Arc<Self> {
-        Arc::new(Self { capacity, entries: Mutex::default(), is_closed: AtomicBool::new(false) })
+        Arc::new(Self { capacity, entries: Mutex::default() })
     }
 
-    /// Adds a connection, evicting the oldest one if the queue is full.
-    pub(crate) fn enter(self: &Arc<Self>) -> QueuedConnection {
+    /// Adds a connection, evicting another if the queue is full.
+    pub(crate) fn enter(self: &Arc<Self>, address: Option<IpAddr>) -> QueuedConnection {
         let evicted = Arc::new(Notify::new());
         let mut entries = self.entries.lock();
-        if self.capacity <= entries.len()
-            && let Some(first) = entries.pop_front()
-        {
-            first.notify_one();
+        if self.capacity <= entries.count {
+            entries.evict();
         }
-        if self.is_closed.load(Ordering::Relaxed) {
+        if entries.is_closed {
             evicted.notify_one();
         }
-        entries.push_back(Arc::clone(&evicted));
-        QueuedConnection { queue: Arc::clone(self), evicted }
+        entries.count += 1;
+        entries.last_id += 1;
+        let id = entries.last_id;
+        entries.by_address.entry(address).or_default().insert(id, Arc::clone(&evicted));
+        QueuedConnection { queue: Arc::clone(self), address, id, evicted }
+    }
+
+    /// Whether more than half of the capacity is in use.
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.capacity / 2 < self.entries.lock().count
     }
 
     /// Evicts all queued connections, and any that are added later.
     pub(crate) fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
-        for queued in std::mem::take(&mut *self.entries.lock()) {
+        let mut entries = self.entries.lock();
+        entries.is_closed = true;
+        for queued in entries.by_address.values().flat_map(BTreeMap::values) {
             queued.notify_one();
         }
     }
@@ -72,6 +109,8 @@ impl AdmissionQueue {
 /// A connection's entry in the queue. Dropping it removes the entry.
 pub(crate) struct QueuedConnection {
     queue: Arc<AdmissionQueue>,
+    address: Option<IpAddr>,
+    id: u64,
     evicted: Arc<Notify>,
 }
 
@@ -85,7 +124,7 @@ impl QueuedConnection {
 
 impl Drop for QueuedConnection {
     fn drop(&mut self) {
-        self.queue.entries.lock().retain(|other| !Arc::ptr_eq(other, &self.evicted));
+        self.queue.entries.lock().remove(self.address, self.id);
     }
 }
 
@@ -104,7 +143,8 @@ pub(crate) async fn receive(
     limits: Arc<LiveLimits>,
     pending: PendingConnection,
 ) {
-    let queued = queue.enter();
+    // A node opens several connections at once, which must not evict each other.
+    let queued = queue.enter(None);
     let pending = match pending.accepted.origin.security.peek_is_node(&pending.accepted.stream).await {
         Some(true) => return authenticate_node(queued, registry, shared, limits, pending).await,
         Some(false) => pending,
@@ -213,5 +253,25 @@ pub(super) async fn is_node(stream: &TcpStream, service: &dyn Service) -> Option
             tokio::time::sleep(Duration::from_millis(POLL_MS)).await;
         }
         seen = len;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn a_flood_from_one_address_evicts_only_its_own_connections() {
+        let queue = AdmissionQueue::new(4);
+        let queued = [1, 2, 2, 3, 2, 2, 4, 5].map(|host| queue.enter(Some([127, 0, 0, host].into())));
+        let is_evicted = queued.each_ref().map(|queued| {
+            std::pin::pin!(queued.evicted()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        });
+        // The last arrival finds one connection of each address, and evicts the oldest.
+        assert_eq!(is_evicted, [true, true, true, false, true, false, false, false]);
+        drop(queued);
+        assert!(!queue.is_half_full() && queue.entries.lock().by_address.is_empty());
     }
 }

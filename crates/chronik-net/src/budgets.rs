@@ -74,9 +74,14 @@ impl Budgets {
         })
     }
 
+    /// The budget that pays for a peer's frames.
+    pub(crate) fn requests_of(&self, peer: Peer) -> &Arc<Budget> {
+        if peer == Peer::Node { &self.node_requests } else { &self.requests }
+    }
+
     /// Requests the memory of a frame. `is_only_request` is whether its connection has no other request in flight.
     pub(crate) fn admit_frame(&self, peer: Peer, frame_bytes: u64, is_only_request: bool) -> Admission {
-        let budget = if peer == Peer::Node { &self.node_requests } else { &self.requests };
+        let budget = self.requests_of(peer);
         if is_only_request && frame_bytes <= ALWAYS_ADMITTED_BYTES_MAX {
             return Admission::Granted(budget.count(frame_bytes));
         }

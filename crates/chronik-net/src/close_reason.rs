@@ -33,7 +33,7 @@ pub(crate) enum CloseReason {
     )]
     FrameTooShort { length: i64 },
     #[error(
-        "its first request has {length} bytes and is not a Produce; the limit is {FIRST_FRAME_BYTES_MAX}. \
+        "its first request has {length} bytes and names no Kafka API; the limit is {FIRST_FRAME_BYTES_MAX}. \
          The client may not be using the Kafka protocol"
     )]
     FirstFrameTooLong { length: i64 },
@@ -70,8 +70,8 @@ pub(crate) enum CloseReason {
     UnauthenticatedRequests,
     #[error("it was idle for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
-    #[error("timed out while receiving a request; check the client and its network")]
-    SlowSender,
+    #[error("the client stalled for {0} ms while sending a request; check the client and its network")]
+    SlowSender(u64),
     #[error(
         "the client did not read its responses for {0} ms; check whether its process is paused or overloaded"
     )]

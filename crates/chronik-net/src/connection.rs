@@ -123,13 +123,22 @@ pub(crate) async fn run(
         let connection = Arc::new(origin.connection(registration.id()));
         return serve(Task::new(shared, registration, permit, Stream::Plain(stream), connection)).await;
     }
-    let queued = shared.unauthenticated.enter();
+    let queued = shared.unauthenticated.enter(Some(origin.peer.ip()));
     let begun_at = Instant::now();
-    let admitting = origin.security.admit(stream, shared.limits.authentication_ms_max);
+    let admitting = origin.security.admit(stream, shared.limits.uncontended_stall_ms_max());
+    let contended = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(shared.limits.stall_ms_max)).await;
+            if is_login_contended(&shared, &permit, &registration) {
+                break CloseReason::Unauthenticated(shared.limits.stall_ms_max);
+            }
+        }
+    };
     let admitted = tokio::select! {
         biased;
         admitted = admitting => admitted,
         () = queued.evicted() => Err(CloseReason::Evicted),
+        reason = contended => Err(reason),
     };
     match admitted {
         Ok(admitted) => {
@@ -148,6 +157,12 @@ pub(crate) async fn run(
     }
 }
 
+/// Whether an unauthenticated connection may keep another client out: no connection is free on its node or listener or for
+/// its address, or such connections are getting many.
+fn is_login_contended(shared: &Shared, permit: &ConnectionPermit, registration: &Registration) -> bool {
+    permit.is_pool_empty() || registration.is_address_full() || shared.unauthenticated.is_half_full()
+}
+
 /// Runs a connection that has completed the listener's handshake. If the client still needs SASL authentication, it can
 /// be evicted until that succeeds.
 pub(crate) async fn run_admitted(
@@ -162,7 +177,7 @@ pub(crate) async fn run_admitted(
         permit.convert_to_node();
         registration.convert_to_node();
     }
-    let time_limit = Duration::from_millis(shared.limits.authentication_ms_max);
+    let time_limit = Duration::from_millis(shared.limits.stall_ms_max);
     let access = Access { is_controller_listener: origin.security.is_controller, ..access };
     let connection = Arc::new(origin.connection(registration.id()).with_access(access));
     // A console's user has logged in on the HTTP port.
@@ -236,7 +251,7 @@ fn log_end(shared: &Shared, registration: &Registration, connection: &Connection
         | CloseReason::UnreadableSubject
         | CloseReason::Unauthenticated(_)
         | CloseReason::Evicted
-        | CloseReason::SlowSender
+        | CloseReason::SlowSender(_)
         | CloseReason::SlowReader(_)
         | CloseReason::AddressQuota
         | CloseReason::CreationRate
@@ -290,7 +305,7 @@ struct Task {
 
 /// The limits on a connection that has not authenticated yet.
 struct Unauthenticated {
-    /// The authentication deadline.
+    /// The authentication deadline, which applies only under contention.
     until: Instant,
     requests_left: usize,
     frame_bytes_max: usize,
@@ -347,7 +362,7 @@ impl Task {
                 sleep: Box::pin(tokio::time::sleep(idle)),
                 active_at: now,
                 sent_at: now,
-                frame_since: None,
+                frame_progress: None,
             },
             shared,
         }
@@ -358,7 +373,7 @@ impl Task {
         !self.connection.is_authenticated(self.shared.clock.monotonic())
     }
 
-    /// Checks whether authentication has completed, and enforces eviction and the deadline until it has.
+    /// Checks whether authentication has completed, and enforces eviction until it has.
     fn poll_authentication(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
         let is_authenticated = !self.is_unauthenticated();
         let Some(unauthenticated) = self.unauthenticated.as_mut().filter(|_| !is_authenticated) else {
@@ -373,12 +388,7 @@ impl Task {
             // request.
             unauthenticated.until = unauthenticated.until.max(Instant::now() + NEXT_SASL_REQUEST);
         }
-        let is_late = unauthenticated.until <= Instant::now();
-        if is_late {
-            Err(CloseReason::Unauthenticated(self.shared.limits.authentication_ms_max))
-        } else {
-            Ok(())
-        }
+        Ok(())
     }
 
     /// Makes all possible progress. Returns `Ready` if the turn's budget runs out first.
@@ -530,7 +540,7 @@ impl Task {
     fn finish_frame(&mut self, turn: &mut Turn) -> Result<(), CloseReason> {
         let Some(frame) = self.receiver.frame.take() else { return Ok(()) };
         self.receiver.after_large = frame.length >= LARGE_FRAME_BYTES;
-        self.deadlines.frame_since = None;
+        self.deadlines.frame_progress = None;
         self.deadlines.active_at = Instant::now();
         turn.requests += 1;
         if self.outbox.open_count() > 0

@@ -90,7 +90,7 @@ pub(super) async fn pass(shared: &Shared, accepted: &Accepted) -> Result<(), Clo
         }
         Ok(())
     };
-    let queued = shared.throttled.enter();
+    let queued = shared.throttled.enter(Some(origin.peer.ip()));
     tokio::select! {
         biased;
         outcome = passing => outcome,

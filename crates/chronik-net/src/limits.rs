@@ -13,26 +13,19 @@ pub const REQUESTS_IN_FLIGHT_MAX: usize = 128;
 /// The unsent response bytes of one connection beyond which its socket is not read. A single response may be larger.
 pub const UNSENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The maximum size of a connection's first frame, unless it is a Produce or comes from a node. This keeps a peer that
-/// uses another protocol from allocating whatever length its first bytes happen to encode. Produce is exempt because
-/// clients with a pinned API version send it as their first request.
+/// The maximum size of a connection's first frame, unless it names a Kafka API or comes from a node. This keeps a peer
+/// that uses another protocol from allocating whatever length its first bytes happen to encode.
 pub const FIRST_FRAME_BYTES_MAX: usize = 512 * 1024;
 
 /// The shortest request: API key, version and correlation id.
 pub const FRAME_BYTES_MIN: usize = 8;
 
-/// How long a frame may take to arrive, besides [`SLOW_SENDER_BYTES_PER_S`].
-pub const SLOW_SENDER_MS_MAX: u64 = 60_000;
+/// How long a client may take to authenticate, or stall in sending a request or reading a response, while other clients
+/// need what it holds. Otherwise only `connections.max.idle.ms` applies: a Java consumer does no IO between its polls.
+pub const STALL_MS_MAX: u64 = 10_000;
 
-/// The slowest rate at which a frame may arrive.
-pub const SLOW_SENDER_BYTES_PER_S: u64 = 16 * 1024;
-
-/// How long a client may leave its responses unread. Java consumers without a group read nothing between polls, so the
-/// limit is generous while the memory is not contended.
-pub const SLOW_READER_MS_MAX: u64 = 120_000;
-
-/// Replaces [`SLOW_READER_MS_MAX`] while unsent responses exceed their budget.
-pub const SLOW_READER_CONTENDED_MS_MAX: u64 = 10_000;
+/// A request counts as stalled until another of this many equal parts has arrived.
+pub const FRAME_PARTS: usize = 64;
 
 /// The requests that one connection may run before it yields the thread.
 pub const REQUESTS_PER_TURN_MAX: usize = 64;
@@ -40,8 +33,8 @@ pub const REQUESTS_PER_TURN_MAX: usize = 64;
 /// The bytes that one connection may read before it yields the thread.
 pub const BYTES_PER_TURN_MAX: usize = 4 * 1024 * 1024;
 
-/// The maximum number of unauthenticated connections. A new one evicts the oldest, so that silent connections cannot
-/// lock clients out.
+/// The maximum number of unauthenticated connections. A new one evicts the oldest of the address with the most, so
+/// that silent connections cannot lock clients out.
 pub const UNAUTHENTICATED_MAX: usize = 4_096;
 
 /// The default of `sasl.server.max.receive.size`: the maximum request size before authentication.
@@ -58,14 +51,11 @@ pub const LARGE_UNAUTHENTICATED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// is longer than its request, so without this bound a client that never reads could fill the shared memory.
 pub const UNAUTHENTICATED_REQUESTS_MAX: usize = 16;
 
-/// The maximum number of connections delayed by a creation rate. A new one evicts the oldest.
+/// The maximum number of connections delayed by a creation rate. A new one evicts another, as above.
 pub const THROTTLED_MAX: usize = 4_096;
 
 /// The default of `max.connection.creation.rate`, at which connections are not counted.
 pub const CREATION_RATE_UNLIMITED: u32 = 2_147_483_647;
-
-/// How long a client may take to authenticate, in milliseconds.
-pub const AUTHENTICATION_MS_MAX: u64 = 10_000;
 
 /// The limits of the connection layer; the defaults are those of the named options.
 #[derive(Clone, Debug)]
@@ -98,20 +88,21 @@ pub struct Limits {
     pub requests_in_flight_max: usize,
     /// [`UNSENT_BYTES_MAX`].
     pub unsent_bytes_max: u64,
-    /// [`SLOW_SENDER_MS_MAX`].
-    pub slow_sender_ms_max: u64,
-    /// [`SLOW_READER_MS_MAX`].
-    pub slow_reader_ms_max: u64,
-    /// [`SLOW_READER_CONTENDED_MS_MAX`].
-    pub slow_reader_contended_ms_max: u64,
+    /// [`STALL_MS_MAX`].
+    pub stall_ms_max: u64,
     /// [`UNAUTHENTICATED_MAX`].
     pub unauthenticated_max: usize,
-    /// [`AUTHENTICATION_MS_MAX`].
-    pub authentication_ms_max: u64,
     /// The uncached chunks of file regions that are read at once. Each takes a blocking thread.
     pub cold_reads_max: usize,
     /// `socket.sendfile`.
     pub file_send: FileSend,
+}
+
+impl Limits {
+    /// How long a client may stall while no other needs what it holds.
+    pub(crate) fn uncontended_stall_ms_max(&self) -> u64 {
+        self.idle_ms_max.max(self.stall_ms_max)
+    }
 }
 
 impl From<&Settings> for Limits {
@@ -136,11 +127,8 @@ impl From<&Settings> for Limits {
             idle_ms_max: u64::try_from(settings.connections_max_idle_ms).unwrap_or(i64::MAX.unsigned_abs()),
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             unsent_bytes_max: UNSENT_BYTES_MAX,
-            slow_sender_ms_max: SLOW_SENDER_MS_MAX,
-            slow_reader_ms_max: SLOW_READER_MS_MAX,
-            slow_reader_contended_ms_max: SLOW_READER_CONTENDED_MS_MAX,
+            stall_ms_max: STALL_MS_MAX,
             unauthenticated_max: UNAUTHENTICATED_MAX,
-            authentication_ms_max: AUTHENTICATION_MS_MAX,
             cold_reads_max: 64,
             file_send: settings.socket_sendfile,
         }

@@ -64,6 +64,12 @@ impl ConnectionPermit {
         Some(Self { limits: Arc::clone(limits), permit: Some(PermitKind::Node(permit)), listener: None })
     }
 
+    /// Whether the node or the listener allows no further client.
+    pub(crate) fn is_pool_empty(&self) -> bool {
+        let (taken, max) = self.limits.connection_usage();
+        max <= taken || self.listener.as_ref().is_some_and(|own| own.is_pool_empty())
+    }
+
     /// Exchanges a client permit for a node permit, if one is free, after the peer has turned out to be a node.
     pub(crate) fn convert_to_node(&mut self) {
         if let Some(permit) = Self::of_node(&self.limits) {

@@ -148,6 +148,14 @@ impl Registration {
         self.registry.phase()
     }
 
+    /// Whether its address may open no further connection.
+    pub(crate) fn is_address_full(&self) -> bool {
+        self.ip.is_some_and(|ip| {
+            let count = self.registry.state.lock().per_ip.get(&ip).copied().unwrap_or(0);
+            self.registry.limits.connections_per_ip_max(ip) <= count
+        })
+    }
+
     /// Stops counting the connection against its address, because the peer is a node.
     pub(crate) fn convert_to_node(&mut self) {
         if let Some(ip) = self.ip.take() {

@@ -59,12 +59,8 @@ fn a_connection_is_read_again_whenever_its_mute_ends() {
 #[test]
 fn a_mute_ends_while_a_response_is_unsent() {
     let hour_ms = 3_600_000;
-    let server = Server::start(Limits {
-        unsent_bytes_max: u64::MAX,
-        slow_reader_ms_max: hour_ms,
-        slow_reader_contended_ms_max: hour_ms,
-        ..Limits::default()
-    });
+    let server =
+        Server::start(Limits { unsent_bytes_max: u64::MAX, stall_ms_max: hour_ms, ..Limits::default() });
     let mut client = server.connect();
     server.toy.large.lock().insert(50_000_000, vec![0; 50_000_000].into());
     client.send(LARGE, 1, &50_000_000_i32.to_be_bytes());
@@ -209,18 +205,16 @@ fn invalid_lengths_close_only_their_connection() {
 }
 
 #[test]
-fn a_large_first_frame_must_be_a_produce() {
+fn a_large_first_frame_must_name_a_kafka_api() {
     let server = Server::start(Limits::default());
     let large = vec![0; FIRST_FRAME_BYTES_MAX + 1];
     let mut client = server.connect();
-    client.stream.write_all(&frame(ECHO, 1, &large)[..6]).unwrap();
+    client.stream.write_all(&frame(0x4142, 1, &large)[..6]).unwrap();
     client.assert_closed();
 
-    let mut producer = server.connect();
-    producer.send(SWALLOW, 1, &large);
-    assert_eq!(producer.receive().0, 1);
-    producer.send(ECHO, 2, &large);
-    assert!(producer.receive().1 == large, "later requests have no such limit");
+    let mut consumer = server.connect();
+    consumer.send(ECHO, 2, &large);
+    assert!(consumer.receive().1 == large);
 }
 
 #[test]
@@ -239,7 +233,7 @@ fn a_truncated_frame_is_discarded() {
 
 #[test]
 fn random_bytes_do_not_affect_other_connections() {
-    let server = Server::start(Limits { slow_sender_ms_max: 50, ..Limits::default() });
+    let server = Server::start(Limits { stall_ms_max: 50, ..Limits::default() });
     let mut rng = rng(42);
     for _ in 0..200 {
         let mut client = server.connect();
@@ -373,7 +367,7 @@ fn a_client_that_reads_nothing_is_not_read_either_and_loses_nothing() {
 
 #[test]
 fn a_client_that_keeps_reading_nothing_is_disconnected() {
-    let server = Server::start(Limits { slow_reader_ms_max: 100, ..Limits::default() });
+    let server = Server::start(Limits { stall_ms_max: 10, idle_ms_max: 2_000, ..Limits::default() });
     let mut client = server.connect();
     // The body is never read, and generating a pattern of this length takes seconds.
     server.toy.large.lock().insert(50_000_000, vec![0; 50_000_000].into());
@@ -412,11 +406,7 @@ fn unread_responses_take_no_request_memory() {
 
 #[test]
 fn a_spent_response_budget_delays_large_responses_but_no_producer_or_node() {
-    let limits = Limits {
-        response_bytes_max: 1024 * 1024,
-        slow_reader_contended_ms_max: 600_000,
-        ..Limits::default()
-    };
+    let limits = Limits { response_bytes_max: 1024 * 1024, stall_ms_max: 600_000, ..Limits::default() };
     let server = Server::start(limits);
     let readers = stalled_readers(&server, 6);
     eventually("the budget is spent", || server.listener().gauges().response_bytes() == 6 * 256 * 1024);
@@ -443,8 +433,7 @@ fn a_spent_response_budget_delays_large_responses_but_no_producer_or_node() {
 
 #[test]
 fn stalled_readers_are_closed_sooner_if_the_response_budget_is_spent() {
-    let limits =
-        Limits { response_bytes_max: 1024 * 1024, slow_reader_contended_ms_max: 100, ..Limits::default() };
+    let limits = Limits { response_bytes_max: 1024 * 1024, stall_ms_max: 100, ..Limits::default() };
     let server = Server::start(limits);
     let _readers = stalled_readers(&server, 6);
     eventually("the excess is closed", || server.toy.closed.load(Ordering::SeqCst) >= 2);
@@ -506,13 +495,37 @@ fn appended_requests_free_their_memory_and_limit_only_their_own_connection() {
 
 #[test]
 fn a_client_that_sends_a_frame_too_slowly_is_disconnected() {
-    let server = Server::start(Limits { slow_sender_ms_max: 100, ..Limits::default() });
+    let server = Server::start(Limits { stall_ms_max: 10, idle_ms_max: 100, ..Limits::default() });
     let whole = frame(ECHO, 1, &[0; 200]);
     for begun in [2, 20] {
         let mut client = server.connect();
         client.stream.write_all(&whole[..begun]).unwrap();
         client.assert_closed();
     }
+}
+
+#[test]
+fn a_stalled_reader_or_sender_continues_if_no_client_needs_its_memory() {
+    let server = Server::start(Limits { stall_ms_max: 10, ..Limits::default() });
+    let mut reader = stalled_readers(&server, 1).remove(0);
+    let (mut sender, whole) = (server.connect(), frame(ECHO, 1, &[0; 200]));
+    sender.stream.write_all(&whole[..20]).unwrap();
+    pause(300);
+    sender.stream.write_all(&whole[20..]).unwrap();
+    assert_eq!((sender.receive().0, reader.receive().1.len()), (1, 50_000_000));
+}
+
+#[test]
+fn a_stalled_sender_is_closed_once_another_client_waits_for_its_memory() {
+    let limits = Limits { bytes_in_flight_max: 1024 * 1024, stall_ms_max: 1_000, ..Limits::default() };
+    let server = Server::start(limits);
+    let (mut stalled, whole) = (server.connect(), frame(SWALLOW, 1, &vec![0; 50_000_000]));
+    stalled.stream.write_all(&whole[..100]).unwrap();
+    eventually("it holds half of the budget", || server.listener().bytes_in_flight() > 512 * 1024);
+    let mut producer = server.connect();
+    producer.send(SWALLOW, 2, &vec![0; 600_000]);
+    assert_eq!(producer.receive().0, 2);
+    stalled.assert_closed();
 }
 
 #[test]

@@ -21,7 +21,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 use tempfile::TempDir;
-use toy::{Client, ECHO, LARGE, REGION, Server, TIMEOUT, eventually, frame, pattern};
+use toy::{Client, ECHO, LARGE, REGION, Server, TIMEOUT, eventually, frame, pattern, pause};
 
 /// A directory with a CA and the certificates that it has signed.
 struct TestCa(TempDir);
@@ -323,7 +323,7 @@ fn silent_clients_do_not_lock_out_others() {
     }
     silent[0].assert_closed();
 
-    let limits = Limits { authentication_ms_max: 50, ..Limits::default() };
+    let limits = Limits { stall_ms_max: 10, idle_ms_max: 50, ..Limits::default() };
     let (short_timeout, _) = self::server(&ca, limits, ClientAuth::None, "");
     short_timeout.connect().assert_closed();
 }
@@ -366,13 +366,13 @@ fn an_unauthenticated_client_gets_memory_only_for_bytes_sent() {
 
 #[test]
 fn an_unauthenticated_client_times_out_or_is_evicted() {
-    let short_timeout = with_sasl(Limits { authentication_ms_max: 200, ..Limits::default() });
+    let short_timeout = with_sasl(Limits { idle_ms_max: 2_000, stall_ms_max: 10, ..Limits::default() });
     let mut client = short_timeout.connect();
     client.send(ECHO, 1, b"hello");
     assert_eq!(client.receive().0, 1);
     client.assert_closed();
 
-    let small = with_sasl(Limits { unauthenticated_max: 2, ..Limits::default() });
+    let small = with_sasl(Limits { unauthenticated_max: 2, stall_ms_max: 600_000, ..Limits::default() });
     let mut clients: Vec<Client> = (0..3)
         .map(|n| {
             let mut client = small.connect();
@@ -387,8 +387,46 @@ fn an_unauthenticated_client_times_out_or_is_evicted() {
 }
 
 #[test]
+fn a_slow_authentication_continues_until_another_client_needs_its_connection() {
+    for limits in [
+        Limits { connections_max: 4, ..Limits::default() },
+        Limits { connections_per_ip_max: 4, ..Limits::default() },
+        Limits { unauthenticated_max: 6, ..Limits::default() },
+    ] {
+        // The first has sent nothing, so it is still in the listener's handshake.
+        for request_count in [0, 2] {
+            let server = with_sasl(Limits { stall_ms_max: 10, ..limits.clone() });
+            let mut slow = server.connect();
+            for n in 0..request_count {
+                pause(100);
+                slow.send(ECHO, n, b"hello");
+                assert_eq!(slow.receive().0, n);
+            }
+            let mut others = Vec::new();
+            slow.stream.set_nonblocking(true).unwrap();
+            eventually("it is closed", || {
+                others.push(server.connect());
+                slow.stream.peek(&mut [0]).is_ok_and(|len| len == 0)
+            });
+        }
+    }
+}
+
+#[test]
+fn large_requests_before_authentication_cannot_keep_their_memory() {
+    let server = with_sasl(Limits { stall_ms_max: 10, ..Limits::default() });
+    let mut announcing: Vec<Client> = (0..64).map(|_| server.connect()).collect();
+    for client in &mut announcing {
+        client.stream.write_all(&frame(ECHO, 1, &vec![0; 512 * 1024 - 8])[..100]).unwrap();
+    }
+    // This one is accepted after all others.
+    server.assert_alive();
+    eventually("half of the memory is free", || server.listener().connection_count() <= 32);
+}
+
+#[test]
 fn requests_before_authentication_are_bounded() {
-    let server = with_sasl(Limits { authentication_ms_max: 600_000, ..Limits::default() });
+    let server = with_sasl(Limits::default());
     let mut client = server.connect();
     for _ in 0..UNAUTHENTICATED_REQUESTS_MAX {
         client.send(ECHO, 1, b"");

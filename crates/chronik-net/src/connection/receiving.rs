@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
+use chronik_protocol::api::ApiKey;
 use tokio::io::{AsyncRead as _, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -42,9 +43,6 @@ const GROWTH_BYTES: usize = 4 * 1024;
 
 /// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
-
-/// The API key of Produce.
-const PRODUCE: i16 = 0;
 
 thread_local! {
     static SHARED_BUFFER: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
@@ -267,7 +265,7 @@ impl Task {
         }
         if !self.receiver.is_kafka_client && self.peer != Peer::Node && length > FIRST_FRAME_BYTES_MAX {
             let Ok(api_key) = input.try_get_i16() else { return Ok(None) };
-            if api_key != PRODUCE {
+            if ApiKey::from_key(api_key).is_none() {
                 return Err(CloseReason::FirstFrameTooLong { length: announced });
             }
         }
@@ -300,6 +298,6 @@ impl Task {
         let capacity = if self.unauthenticated.is_some() { 0 } else { length };
         self.shared.service.expect_frame(capacity);
         self.receiver.frame = Some(PartialFrame { bytes: BytesMut::with_capacity(capacity), length, lease });
-        self.deadlines.frame_since = None;
+        self.deadlines.frame_progress = None;
     }
 }
