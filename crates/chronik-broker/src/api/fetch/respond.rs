@@ -57,7 +57,8 @@ pub(super) fn error(context: RequestContext, error: ErrorCode) {
 
 /// Responds with the data that was read. An incremental response includes only the partitions that changed.
 pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, mut reading: Reading) {
-    if plan.limits.replica.is_none() && !broker.quotas.try_charge_fetch(&context, reading.bytes) {
+    let is_consumer = plan.limits.replica.is_none();
+    if is_consumer && !broker.quotas.admit_fetch(&context) {
         // The client fetches this data again after the throttle time. An existing session continues, but no new one is
         // created.
         let session_id = match &plan.session {
@@ -68,6 +69,9 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
         return;
     }
     reading.withhold_empty_batches();
+    if is_consumer {
+        broker.quotas.charge_fetch(&context, reading.bytes);
+    }
     let by_id = context.version() >= TOPIC_ID_VERSION;
     let shared_session = match &plan.session {
         FetchContext::Sessionless => None,
