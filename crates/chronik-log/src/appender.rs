@@ -476,7 +476,7 @@ impl<'a> Appending<'a> {
             (self.writer.elected, self.log.interrupted_ms.load(Ordering::Acquire));
         let latest = elected.max((0 < interrupted_ms).then_some(MonotonicMs(interrupted_ms)));
         let Some(gap) = latest.and_then(|_| self.writer.producers.gap_before(header)) else {
-            self.writer.recovery.iter_mut().for_each(|recovery| recovery.forget(producer_id));
+            self.writer.retried_gaps.forget(producer_id);
             return Ok(());
         };
         let (last_sequence, since, wait_ms_max) = match gap {
@@ -487,27 +487,25 @@ impl<'a> Appending<'a> {
             Gap::Unknown => (-1, elected, FIRST_BATCHES_MS_MAX),
         };
         if since.is_none_or(|since| wait_ms_max <= self.now.monotonic.since_ms(since))
-            || self.is_gap_lost(header, gap, leader_epoch)
+            || self.is_gap_final(header, gap, leader_epoch)
         {
             return Ok(());
         }
         Err(AppendError::SequenceAhead { producer_id, sequence, last_sequence })
     }
 
-    /// Whether a recovery may have lost the batches of a gap, and their producer will not send them again.
-    fn is_gap_lost(&mut self, header: &BatchHeader, gap: Gap, leader_epoch: LeaderEpoch) -> bool {
-        let (log, Some(recovery)) = (self.log, &mut self.writer.recovery) else { return false };
+    /// Whether the log may have lost or forgotten the batches of a gap, and their producer will not send them again.
+    fn is_gap_final(&mut self, header: &BatchHeader, gap: Gap, leader_epoch: LeaderEpoch) -> bool {
+        let log = self.log;
         let is_explained = match gap {
-            Gap::After { last_offset, .. } => {
-                recovery.epoch == leader_epoch
-                    || last_offset.is_some_and(|last| log.epoch_before(last.next()) < Some(recovery.epoch))
-            }
-            // The state of a producer whose batches are evicted may still be on its way from the bucket.
-            Gap::Unknown => {
-                recovery.epoch == leader_epoch && log.log_start_offset() <= log.retained_start_offset()
-            }
+            Gap::After { last_offset, .. } => self.writer.recovery_epoch.is_some_and(|epoch| {
+                epoch == leader_epoch
+                    || last_offset.is_some_and(|last| log.epoch_before(last.next()) < Some(epoch))
+            }),
+            // Its state may have expired. But if batches are evicted, it may still be on its way from the bucket.
+            Gap::Unknown => log.log_start_offset() <= log.retained_start_offset(),
         };
-        is_explained && recovery.is_gap_final(header)
+        is_explained && self.writer.retried_gaps.is_gap_final(header)
     }
 
     fn duplicate_of(&self, earlier: BatchMetadata) -> Appended {

@@ -36,7 +36,7 @@ use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
 use crate::missing_files::WritePosition;
 use crate::open_transactions::{EndedTransaction, UnstableTransactions};
-use crate::producer_state::{LostBatches, ProducerState};
+use crate::producer_state::{ProducerState, RetriedGaps};
 use crate::scrub::CorruptTail;
 use crate::segment::Segment;
 use crate::tail_ring::TailRing;
@@ -153,7 +153,8 @@ pub(crate) struct Writer {
     /// See [`Log::record_election`].
     pub(crate) elected: Option<MonotonicMs>,
     /// See [`Log::record_recovery`].
-    pub(crate) recovery: Option<LostBatches>,
+    pub(crate) recovery_epoch: Option<LeaderEpoch>,
+    pub(crate) retried_gaps: RetriedGaps,
 }
 
 /// The state that readers access.
@@ -645,13 +646,14 @@ impl Log {
     /// Records that this replica has just taken over from another leader. Producers may still have batches in flight to
     /// that leader (ADR 14).
     pub fn record_election(&self, now: Now) {
-        self.writer.lock().elected = Some(now.monotonic);
+        let mut writer = self.writer.lock();
+        (writer.elected, writer.retried_gaps) = (Some(now.monotonic), RetriedGaps::default());
     }
 
     /// Gives a new leader the last leader epoch that may have begun without acknowledged batches. Their producers must not
     /// wait for them (ADR 14).
     pub fn record_recovery(&self, epoch: LeaderEpoch) {
-        self.writer.lock().recovery = Some(LostBatches::new(epoch));
+        self.writer.lock().recovery_epoch = Some(epoch);
     }
 
     /// Records that this leader fails batches for now, including appended ones. Later batches may overtake their retries,

@@ -6,7 +6,7 @@ mod expiry;
 mod foreign;
 mod idle;
 pub(crate) mod limits;
-mod lost_batches;
+mod retried_gaps;
 mod snapshot;
 mod validation;
 
@@ -24,7 +24,7 @@ pub use entry::ProducerSummary;
 pub(crate) use entry::{BatchMetadata, ProducerEntry};
 use limits::ProducerCounts;
 pub use limits::ProducerUser;
-pub(crate) use lost_batches::LostBatches;
+pub(crate) use retried_gaps::RetriedGaps;
 pub(crate) use snapshot::Encoding;
 pub use validation::is_sequence_ahead;
 pub(crate) use validation::{Gap, Prepared};

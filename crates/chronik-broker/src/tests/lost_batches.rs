@@ -1,4 +1,4 @@
-//! After a recovery, a producer does not wait for batches that are lost, but still for those in flight (ADR 14).
+//! A producer does not wait for batches that are lost or forgotten, but still for those in flight (ADR 14).
 
 use chronik_metadata::{RECOVERY_FORMAT, SetFormatVersion, UpdateIsr};
 use chronik_protocol::messages::ProduceResponse;
@@ -70,7 +70,14 @@ fn later_leaders_end_the_wait_only_for_a_producer_whose_last_batch_precedes_the_
     assert_eq!(produce(&fixture, later, [0]), [STORED]);
     elect_cleanly(&fixture);
     assert_eq!(produce(&fixture, KNOWN, [5; 3]), [Wait, Wait, OutOfOrder]);
-    for producer in [later, UNKNOWN] {
-        assert_eq!(produce(&fixture, producer, [5; 4]), [Wait; 4]);
-    }
+    assert_eq!(produce(&fixture, later, [5; 4]), [Wait; 4]);
+}
+
+#[test]
+fn after_a_clean_election_retries_end_the_wait_of_an_unknown_producer() {
+    let fixture = three_brokers();
+    elect_cleanly(&fixture);
+    assert_eq!(produce(&fixture, UNKNOWN, [5, 6, 5]), [Wait; 3]);
+    elect_cleanly(&fixture);
+    assert_eq!(produce(&fixture, UNKNOWN, [5, 6, 5, 5, 6]), [Wait, Wait, Wait, STORED, STORED]);
 }

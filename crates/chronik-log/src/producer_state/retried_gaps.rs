@@ -1,19 +1,19 @@
-//! Tells the batches that a recovery has lost from those that are still in flight to an earlier leader (ADR 14).
+//! Tells the batches that are lost or forgotten from those that are still in flight to an earlier leader (ADR 14).
 //!
-//! Both leave a sequence gap. But a producer retries a rejected batch only after the earlier ones have had a response, and
+//! All leave a sequence gap. But a producer retries a rejected batch only after the earlier ones have had a response, and
 //! sends those first. So if it keeps retrying the same batch, it considers all earlier ones acknowledged.
 
 use std::collections::BTreeMap;
 
 use chronik_protocol::records::BatchHeader;
-use chronik_types::{LeaderEpoch, ProducerEpoch, ProducerId};
+use chronik_types::{ProducerEpoch, ProducerId};
 
 use super::is_sequence_ahead;
 
 /// The rejections of a batch that show that no earlier one is in flight. One is not enough, because the retry of an
 /// earlier batch may have failed before it reached the log.
 const REJECTIONS_MAX: u8 = 2;
-/// The maximum number of tracked producers. Further ones wait as after any other election.
+/// The maximum number of tracked producers. Further ones wait for the full time.
 const PRODUCERS_MAX: usize = 1_000;
 
 /// A producer's earliest batch that has followed a gap.
@@ -24,18 +24,13 @@ struct Rejected {
     count: u8,
 }
 
-/// A leader's view of its partition's last recovery.
-pub(crate) struct LostBatches {
-    /// The leader epoch that may have begun without acknowledged batches.
-    pub(crate) epoch: LeaderEpoch,
+/// The batches that a leader has rejected since its election.
+#[derive(Default)]
+pub(crate) struct RetriedGaps {
     rejected: BTreeMap<ProducerId, Rejected>,
 }
 
-impl LostBatches {
-    pub(crate) fn new(epoch: LeaderEpoch) -> Self {
-        Self { epoch, rejected: BTreeMap::new() }
-    }
-
+impl RetriedGaps {
     /// Counts a batch that follows a gap. Returns whether its producer has no earlier batch left to send.
     pub(crate) fn is_gap_final(&mut self, header: &BatchHeader) -> bool {
         let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
