@@ -546,11 +546,12 @@ impl GroupCoordinator {
         reason: &str,
         fx: &mut Effects,
     ) {
-        match self.modern.get(id).map(ModernGroup::group_type) {
-            Some(GroupType::Consumer) => self.expire_consumer(now, id, member, reason, fx),
-            Some(GroupType::Share) => self.expire_share_member(now, id, &member, reason, fx),
-            Some(GroupType::Streams) => self.expire_streams_member(now, id, &member, reason, fx),
-            None => {}
+        let Some(group) = self.modern.get_mut(id) else { return };
+        group.unwritten_mut().timed_out_at = Some(now.monotonic);
+        match group.group_type() {
+            GroupType::Consumer => self.expire_consumer(now, id, member, reason, fx),
+            GroupType::Share => self.expire_share_member(now, id, &member, reason, fx),
+            GroupType::Streams => self.expire_streams_member(now, id, &member, reason, fx),
         }
     }
 

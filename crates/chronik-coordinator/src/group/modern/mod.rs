@@ -82,6 +82,8 @@ pub(crate) struct Unwritten {
     pub(crate) keys: BTreeSet<Key>,
     /// The uncommitted write that deletes the group, unless the group is used again first.
     pub(crate) tombstone_write: Option<WriteId>,
+    /// When a member last timed out. It may still be running.
+    pub(crate) timed_out_at: Option<MonotonicMs>,
 }
 
 /// The operations that the coordinator applies to a group without knowing its type.

@@ -171,6 +171,17 @@ fn offsets_of_unsubscribed_topics_expire_and_then_the_empty_group() {
     group.assert_survives_failover();
 }
 
+/// Detects this bug: a consumer without offsets is cut off over an expiry check, and gets a fatal error when it returns.
+#[test]
+fn a_group_without_offsets_stays_for_a_retention_after_its_member_has_timed_out() {
+    let mut group = Group::new();
+    group.call(&join("a")).unwrap();
+    group.advance(6 * DAY_MS);
+    assert_eq!(group.call(&beat("a", 2)), Err(ErrorCode::UnknownMemberId));
+    group.advance(2 * DAY_MS);
+    assert_eq!(group.listed(), None);
+}
+
 /// Detects this bug: the offset of a quiet topic expires while its consumer restarts.
 #[test]
 fn retention_starts_when_the_last_subscriber_leaves() {
