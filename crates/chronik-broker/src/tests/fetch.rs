@@ -236,18 +236,21 @@ fn the_first_miss_starts_the_reads_of_the_other_partitions_that_have_records() {
 }
 
 /// Creates the compacted topic `c` with one batch for each word, and compacts it. Each letter is a key, and a producer
-/// writes the batch if the word is `k`, so its last five batches stay.
+/// writes the batch if the word is `k`, so its last five batches stay. Each `p` is from a producer of its own.
 fn compacted(words: &str) -> Fixture {
     let fixture = Fixture::new();
     let configs =
         [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "1")];
     fixture.create_topic("c", 1, &configs);
     let mut sequences = 0..;
-    for word in words.split(' ') {
+    for (number, word) in (2..).zip(words.split(' ')) {
         let mut options = BatchOptions::default();
         if word == "k" {
             (options.producer_id, options.producer_epoch) = (ProducerId(1), ProducerEpoch(0));
             options.base_sequence = sequences.next().unwrap();
+        } else if word == "p" {
+            (options.producer_id, options.producer_epoch) = (ProducerId(number), ProducerEpoch(0));
+            options.base_sequence = 0;
         }
         let (mut builder, now) = (BatchBuilder::new(options), fixture.clock.now());
         for key in word.bytes() {
@@ -305,4 +308,13 @@ fn an_empty_batch_at_the_end_is_sent_after_the_wait_or_beside_other_records() {
     fixture.append("other", 0, &[1], BatchOptions::default());
     let response = fixture.call(10, &FetchRequest { max_bytes: 1, ..wanted });
     assert_eq!((batches(&response), results(&response)[1].3), (vec![(3, 0)], true));
+}
+
+#[test]
+fn a_consumer_passes_more_empty_batches_than_one_read_skips() {
+    let fixture = compacted(&["p"; 140_000].join(" "));
+    let pending = fixture.send(11, &FetchRequest { max_bytes: 1, ..request(500, &[("c", &[(0, 0)])]) });
+    fixture.advance(520);
+    let [(offset, 0)] = batches(&take_response(&pending, 11))[..] else { panic!("no empty batch was sent") };
+    assert_eq!(batches(&fixture.call(11, &request(500, &[("c", &[(0, offset + 1)])]))), [(139_999, 1)]);
 }

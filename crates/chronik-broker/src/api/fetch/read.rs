@@ -459,7 +459,10 @@ fn try_read(
     if let Some(Records { start_offset, read, aborted, lease }) = read? {
         outcome.aborted = outcome.aborted.and(Some(aborted));
         outcome.is_at_end = request.upper_bound_offset <= start_offset;
-        outcome.has_more = read.len_bytes > 0 && read.next_offset < request.upper_bound_offset;
+        // An empty batch is sent only after the wait, so it must not end that.
+        outcome.has_more = read.len_bytes > 0
+            && !outcome.selection.is_empty_batch
+            && read.next_offset < request.upper_bound_offset;
         outcome.offsets = start_offset..read.next_offset;
         (outcome.data, outcome.len_bytes, outcome.lease) = (read.data, read.len_bytes, lease);
     }
