@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::expiry::UNKNOWN_APPEND_MS;
 use super::{BatchMetadata, ProducerEntry, ProducerState};
 use crate::bytes_io::{ByteReader, put_i16, put_i32, put_i64, put_u32};
 use crate::open_transactions::EndedTransactions;
@@ -97,7 +98,9 @@ impl ProducerState {
             put_i64(out, producer_id);
             put_i16(out, entry.producer_epoch);
             put_i32(out, entry.coordinator_epoch);
-            put_i64(out, entry.active_ms);
+            // An earlier release would never expire a producer with the placeholder.
+            let is_known = entry.active_ms != UNKNOWN_APPEND_MS;
+            put_i64(out, if is_known { entry.active_ms } else { entry.last_timestamp() });
             put_i64(out, entry.current_txn_first_offset.unwrap_or(-1));
             put_i32(out, entry.known_from);
             out.push(entry.batch_count);
