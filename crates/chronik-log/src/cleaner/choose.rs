@@ -70,7 +70,8 @@ impl Log {
                 // Their pass also removes the expired tombstones. So a busy log is not rewritten for each horizon.
                 oldest.is_some_and(|oldest| oldest < now.wall.get().saturating_sub_unsigned(lag_ms))
             } else {
-                first_dirty_offset <= upper_bound
+                active.size_bytes == 0
+                    && first_dirty_offset <= upper_bound
                     && self.delete_horizon.load(Ordering::Relaxed) <= now.wall.get()
             }
         });
