@@ -37,7 +37,7 @@ struct TopicRow {
     topic: Arc<str>,
     /// `None` if the group has no committed offset.
     offset: Option<i64>,
-    /// `None` if the group has no committed offset, or the lag of a partition is unknown.
+    /// `None` if the group has no committed offset, or no partition's lag is known.
     lag: Option<i64>,
     /// The records in the partitions without a committed offset, if there are such partitions.
     uncommitted: Option<i64>,
@@ -166,11 +166,7 @@ fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> 
                 group: Arc::clone(&id),
                 topic,
                 offset: committed.values().copied().reduce(i64::saturating_add),
-                lag: lags
-                    .iter()
-                    .copied()
-                    .reduce(i64::saturating_add)
-                    .filter(|_| lags.len() == committed.len()),
+                lag: lags.into_iter().reduce(i64::saturating_add),
                 uncommitted,
             });
         }
