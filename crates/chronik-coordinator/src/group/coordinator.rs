@@ -15,7 +15,7 @@ use crate::group::disconnects::MemberConnections;
 use crate::group::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::member_id::MemberIds;
 use crate::group::modern::writes::GroupWrites;
-use crate::group::modern::{GroupType, ModernGroup, ModernGroups};
+use crate::group::modern::{GroupType, ModernGroups};
 use crate::group::offsets::{CommittedOffset, OffsetKey, Offsets, Value};
 use crate::group::rebalance::Trigger;
 use crate::group::records::{ReplayError, Replayed, read_record};
