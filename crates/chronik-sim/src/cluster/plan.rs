@@ -3,6 +3,7 @@
 //! Each history has a few kinds of fault, at its own rates, so that different seeds stress different code.
 
 use super::Options;
+use super::clients::OUTPUT_TOPIC;
 use super::link::LinkPlan;
 use super::old::draw_age_ms;
 use super::registry::RegistryPlan;
@@ -306,8 +307,8 @@ impl Plan {
     pub(super) fn topic_configs(&self, name: &str) -> TopicConfigs {
         let mut configs = self.remote.as_ref().map(|remote| remote.topic_configs(name)).unwrap_or_default();
         configs.extend(self.tables.iter().flat_map(|tables| tables.topic_configs(name)));
-        // A mirror that lags by more than this misses tombstones.
-        if self.link.is_some() && name == KEYS_TOPIC {
+        // A mirror that lags by more than this misses tombstones and markers.
+        if self.link.is_some() && [KEYS_TOPIC, OUTPUT_TOPIC].contains(&name) {
             configs.push(("delete.retention.ms", 86_400_000.to_string()));
         }
         // A lost marker would leave a transaction open, which rightly blocks a promotion.

@@ -91,7 +91,8 @@ impl Script {
         self.port.now_ms.set(context.now_ms);
         self.port.response.set(received.map(|response| response.frame.clone()));
         // A script that has ended waits for nothing, so it is never resumed.
-        let _ = self.task.as_mut().poll(&mut task::Context::from_waker(Waker::noop()));
+        let (Poll::Ready(()) | Poll::Pending) =
+            self.task.as_mut().poll(&mut task::Context::from_waker(Waker::noop()));
         for step in self.port.steps.take() {
             step(context);
         }
