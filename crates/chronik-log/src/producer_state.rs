@@ -472,6 +472,8 @@ mod tests {
         for first in 0..7 {
             state.replay(&numbers(first, first), None);
         }
+        // This sets the time of the last append.
+        state.expire(TimestampMs(2), 1_000, false);
         let mut bytes = Vec::new();
         state.encode(&mut bytes);
         let decode =

@@ -200,7 +200,8 @@ fn a_removed_replica_whose_recovery_waits_for_disk_space_is_set_aside_afterwards
     fixture.disk.set_capacity_bytes(None);
     fixture.run(Task::Maintenance);
     assert!(fixture.broker.partitions.logs.logs().is_empty());
-    assert_eq!(list(&fixture).pop().map(|it| it.start_offset..it.end_offset), Some(0..6));
+    recover_with(&fixture, 3, 0..4);
+    assert_eq!((reported(&fixture), has_stray(&fixture)), (vec![4, 5], false));
 }
 
 #[test]

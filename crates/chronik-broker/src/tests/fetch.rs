@@ -312,7 +312,7 @@ fn an_empty_batch_at_the_end_is_sent_after_the_wait_or_beside_other_records() {
 
 #[test]
 fn a_consumer_passes_more_empty_batches_than_one_read_skips() {
-    let fixture = compacted(&["p"; 140_000].join(" "));
+    let fixture = compacted("p ".repeat(140_000).trim_end());
     let pending = fixture.send(11, &FetchRequest { max_bytes: 1, ..request(500, &[("c", &[(0, 0)])]) });
     fixture.advance(520);
     let [(offset, 0)] = batches(&take_response(&pending, 11))[..] else { panic!("no empty batch was sent") };
