@@ -184,12 +184,11 @@ impl StreamsGroup {
         let Some(member) = self.members.get(id) else { return false };
         let (owned, has_endpoint) = (heartbeat.owned.as_ref(), member.metadata.endpoint.is_some());
         // A member lists its tasks after any failed heartbeat. If they differ from its assignment, it may still be
-        // applying that. The assignment is sent again if they still differ in its next heartbeat, or on a new connection.
+        // applying that. If they still differ in its next heartbeat, the assignment is sent again.
         let is_in_sync = owned.map_or(member.knows_assignment, |owned| {
             owned.iter().map(|(task, role)| (task, *role)).eq(member.current.roles())
         });
-        let is_reconnected = member.connection != heartbeat.context.connection;
-        let is_repeated = !is_in_sync && (!member.knows_assignment || is_reconnected);
+        let is_repeated = !is_in_sync && !member.knows_assignment;
         // Another step could take it two epochs ahead, or wait for it to revoke a task that it never received.
         let is_behind = !heartbeat.is_join()
             && (heartbeat.request.member_epoch != member.current.epoch || is_repeated && owned.is_none());

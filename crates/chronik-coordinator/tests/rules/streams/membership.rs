@@ -53,13 +53,6 @@ fn assignment_is_repeated_if_the_member_has_missed_it_within_its_epoch() {
 }
 
 #[test]
-fn assignment_is_repeated_at_once_on_a_new_connection() {
-    let mut group = Group::of_two();
-    let reconnected = group.send_on(1, 1, &owning("b", 3, ""));
-    assert_eq!(group.outcome(reconnected), assigned(3, "0_1"));
-}
-
-#[test]
 fn heartbeat_from_an_abandoned_connection_releases_no_task() {
     let mut group = Group::new();
     group.send_on(1, 1, &join("a"));

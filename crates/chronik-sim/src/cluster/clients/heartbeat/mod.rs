@@ -50,6 +50,8 @@ pub(in crate::cluster) struct HeartbeatMember {
     in_flight: Option<(RequestKind, u64)>,
     token: u64,
     is_heartbeat_due: bool,
+    /// Whether its last heartbeat has failed.
+    has_missed_response: bool,
     is_finishing: bool,
 }
 
@@ -66,6 +68,7 @@ impl HeartbeatMember {
             in_flight: None,
             token: 0,
             is_heartbeat_due: true,
+            has_missed_response: false,
             is_finishing: false,
         }
     }
@@ -202,11 +205,13 @@ impl HeartbeatMember {
                 Some(0)
             }
             RequestKind::Heartbeat => {
-                let heartbeat = self.read_heartbeat(context, received)?;
-                if heartbeat.error_code == 0 {
-                    self.on_heartbeat(context, sent_ms, &heartbeat);
+                let heartbeat = self.read_heartbeat(context, received);
+                let successful = heartbeat.as_ref().filter(|it| it.error_code == 0);
+                if let Some(heartbeat) = successful {
+                    self.on_heartbeat(context, sent_ms, heartbeat);
                 }
-                Some(heartbeat.error_code)
+                self.has_missed_response = successful.is_none();
+                Some(heartbeat?.error_code)
             }
             RequestKind::Fetch { partition } => {
                 let response: OffsetFetchResponse = context.read(received, OFFSETS_VERSION)?;
@@ -242,7 +247,9 @@ impl HeartbeatMember {
     fn on_heartbeat(&mut self, context: &mut Context<'_>, sent_ms: u64, heartbeat: &Heartbeat) {
         let (group, member) = (self.protocol.group(), self.id());
         (self.epoch, self.is_heartbeat_due) = (heartbeat.epoch, false);
-        let mut until_ms = sent_ms + OWNERSHIP_MS;
+        // A streams group repeats a missed revocation only in its second response, and the rebalance timeout runs meanwhile.
+        let may_lack_revocation = self.has_missed_response && heartbeat.assigned.is_none();
+        let mut until_ms = sent_ms + if may_lack_revocation { 0 } else { OWNERSHIP_MS };
         if let Some(assigned) = &heartbeat.assigned {
             context.trace.record(format_args!(
                 "{} {member} owns {assigned:?} in epoch {}",
