@@ -65,6 +65,11 @@ impl Group {
         }
     }
 
+    /// Ends the wait for a member to react, because one has rejoined while the leader assigns.
+    pub(crate) fn check_topics_when_stable(&mut self, now: MonotonicMs) {
+        self.topic_watch.deadline = Some(now);
+    }
+
     /// Marks all partitions as offered. Returns the reason to rebalance if a new one is unassigned.
     pub(crate) fn offer_partitions(&mut self, catalog: &SharedCatalog) -> Option<Trigger> {
         let reason = self

@@ -85,6 +85,11 @@ impl Pair {
 
     /// Completes a rebalance in which the follower gets these partitions of `t0`.
     fn rebalance(&mut self, assigned: &[i32]) {
+        self.join_both();
+        self.sync(assigned);
+    }
+
+    fn join_both(&mut self) {
         // The follower's join may be parked already. Repeating it after the leader's would start another generation.
         let order = if self.group.state("g") == "PreparingRebalance" { [1, 0] } else { [0, 1] };
         let requests = order.map(|at| (at, self.send_join(at)));
@@ -93,6 +98,9 @@ impl Pair {
             let response = self.group.joined(request);
             (self.ids[at], self.generation) = (response.member_id, response.generation_id);
         }
+    }
+
+    fn sync(&mut self, assigned: &[i32]) {
         let assigned_partitions = vec![Assigned { topic: "t0".to_owned(), partitions: assigned.to_vec() }];
         let assignment = encode(&ConsumerProtocolAssignment { assigned_partitions, user_data: None });
         for member_id in self.ids.clone() {
@@ -219,4 +227,14 @@ fn metadata_of_other_protocol_types_is_opaque() {
     pair.group.set_topic("t0", T0, 5);
     pair.subscriptions[1] = subscription(&["t2"], &[]);
     assert!(!pair.rolling_restart_rebalances() && !pair.rebalances_after(GRACE_MS));
+}
+
+#[test]
+fn follower_that_rejoins_for_a_new_partition_while_the_leader_assigns_starts_a_rebalance() {
+    let mut pair = Pair::new("consumer", ALL);
+    pair.join_both();
+    pair.group.set_topic("t0", T0, 5);
+    assert!(!pair.join(1, false));
+    pair.sync(ALL);
+    assert_eq!(pair.group.heartbeat("g", pair.generation, &pair.ids[0]), ErrorCode::RebalanceInProgress);
 }
