@@ -255,6 +255,10 @@ impl Partition {
                     response.leader_epoch,
                 );
                 self.truncate_to(now, offset, response.replacement(true))?;
+                // The removed batches may have ended the initial sync.
+                let image = self.services.metadata.image();
+                self.initial_sync
+                    .begin_if(self.state_in(&image).is_some_and(|it| it.is_copying(self.services.node_id)));
                 Ok(0)
             }
             Step::StartAt(offset) => {
