@@ -168,7 +168,10 @@ impl Recovery<'_> {
     /// until they are cleaned. After a power loss, [`Self::follows_lost_data`] handles such a gap.
     fn missing_new_segments(&self, segments: &[Segment]) -> Vec<i64> {
         let may_be_cleaned = self.prior.checkpoint.is_none() && self.may_be_compacted();
-        if self.prior.rebooted || !self.may_have_new_segments() || may_be_cleaned {
+        // A segment that the checkpoint does not list is new, even if the journal of its appends is lost.
+        let is_checkpointed =
+            self.prior.last_writer == LastWriter::Chronik && self.prior.checkpoint.is_some();
+        if self.prior.rebooted || !(is_checkpointed || self.may_have_new_segments()) || may_be_cleaned {
             return Vec::new();
         }
         let start = self.known_start();
