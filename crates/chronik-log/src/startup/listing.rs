@@ -94,16 +94,17 @@ pub(crate) fn open(
     let cleaned_up_to = read_kafka(names::CLEANER_CHECKPOINT);
     // Chronik also writes these files at shutdown, and they then match its checkpoint. If they are ahead of it,
     // Kafka has run on this directory since, and the checkpoint is stale. They have no checksum, so the segments must
-    // confirm that.
+    // confirm that, and so must the file without which Kafka does not start.
+    let is_formatted_for_kafka = entries.iter().any(|entry| entry.name == names::KAFKA_META_PROPERTIES);
     let was_opened_by_kafka = loaded.checkpoint.as_ref().is_some_and(|checkpoint| {
         checkpoint.clean
+            && is_formatted_for_kafka
             && ahead_of_checkpoint(&kafka_log_start, &kafka_high_watermark, checkpoint).any(
                 |(partition, entry)| has_other_segments(&*disk, &path.join(partition.to_string()), entry),
             )
     });
     let is_first_startup = loaded.checkpoint.is_none() && !had_checkpoint;
-    let has_kafka_files = !kafka_high_watermark.is_empty()
-        || entries.iter().any(|entry| entry.name == names::KAFKA_META_PROPERTIES);
+    let has_kafka_files = !kafka_high_watermark.is_empty() || is_formatted_for_kafka;
     let is_written_by_kafka = was_opened_by_kafka || is_first_startup && has_kafka_files;
     if !is_written_by_kafka {
         kafka_log_start.clear();

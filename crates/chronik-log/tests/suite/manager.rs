@@ -476,6 +476,7 @@ fn changes_that_kafka_made_override_an_older_chronik_checkpoint() {
     drop(log);
     node.manager.shutdown(now_at(0)).unwrap();
     // Kafka deletes the oldest segments and shuts down cleanly.
+    node.disk.replace_file(&dir().join("meta.properties"), b"version=1\nnode.id=1\n").unwrap();
     let mut logs = node.disk.read_dir(&partition_dir()).unwrap();
     logs.retain(|entry| Path::new(&entry.name).extension().is_some_and(|found| found == "log"));
     for entry in &logs[..segment_count - 2] {
@@ -512,6 +513,10 @@ fn flipped_bit_in_kafkas_checkpoint_deletes_no_record() {
     let path = dir().join("log-start-offset-checkpoint");
     node.disk.corrupt(&path, "0\n1\norders 0 ".len() as u64, 8).unwrap();
     assert_eq!(node.disk.read_file(&path).unwrap(), b"0\n1\norders 0 8\n");
+    let node = node.restart(Crash::Process, "boot-1");
+    assert_eq!(node.log().log_start_offset(), Offset::ZERO);
+    // The segments now differ from the clean checkpoint, as if Kafka had written them.
+    append(&node.log(), batch(BASE_MS, &[b"after"])).unwrap();
     assert_eq!(node.restart(Crash::Process, "boot-1").log().log_start_offset(), Offset::ZERO);
 }
 
