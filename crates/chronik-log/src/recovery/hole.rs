@@ -165,13 +165,10 @@ impl Recovery<'_> {
     }
 
     /// Returns the base offsets of missing segments that were created after the checkpoint. Segments are contiguous
-    /// until they are cleaned. After a power loss, [`Self::follows_lost_data`] handles such a gap.
+    /// until they are cleaned, so a gap is a loss unless something records that cleaning. After a power loss,
+    /// [`Self::follows_lost_data`] handles such a gap.
     fn missing_new_segments(&self, segments: &[Segment]) -> Vec<i64> {
-        let may_be_cleaned = self.prior.checkpoint.is_none() && self.may_be_compacted();
-        // A segment that the checkpoint does not list is new, even if the journal of its appends is lost.
-        let is_checkpointed =
-            self.prior.last_writer == LastWriter::Chronik && self.prior.checkpoint.is_some();
-        if self.prior.rebooted || !(is_checkpointed || self.may_have_new_segments()) || may_be_cleaned {
+        if self.prior.rebooted || self.prior.last_writer != LastWriter::Chronik {
             return Vec::new();
         }
         let start = self.known_start();

@@ -121,17 +121,22 @@ fn a_missing_first_segment_is_found_without_the_journal() {
 
 #[test]
 fn a_missing_segment_that_follows_the_checkpoint_is_found_without_the_journal() {
-    let node = Node::new(small_segments());
-    append_values(&node.log(), 1);
-    node.manager.shutdown(now_at(0)).unwrap();
-    let node = node.restart(Crash::Process, "boot-1");
-    append_values(&node.log(), 100);
-    let missing = node.log().segments_from(now_at(0), Offset::ZERO)[1].base_offset;
-    delete_journals(&node);
-    for extension in ["log", "index", "timeindex"] {
-        drop(node.disk.remove_file(&segment(missing.get(), extension)));
+    for (is_checkpointed, is_topic_unknown) in [(true, false), (false, false), (false, true)] {
+        let node = Node::new(LogConfig { is_topic_unknown, ..small_segments() });
+        if is_checkpointed {
+            append_values(&node.log(), 1);
+        }
+        node.manager.shutdown(now_at(0)).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        append_values(&node.log(), 100);
+        let missing = node.log().segments_from(now_at(0), Offset::ZERO)[1].base_offset;
+        delete_journals(&node);
+        for extension in ["log", "index", "timeindex"] {
+            drop(node.disk.remove_file(&segment(missing.get(), extension)));
+        }
+        let hole = node.restart(Crash::Process, "boot-1").log().hole();
+        assert_eq!(hole, Some(missing), "{is_checkpointed}, {is_topic_unknown}");
     }
-    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(missing));
 }
 
 /// A full disk may leave the files for Kafka without the first checkpoint.
