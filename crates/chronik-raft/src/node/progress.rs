@@ -19,10 +19,8 @@ pub(super) struct Progress {
 #[derive(Clone, Copy, Default)]
 struct Seen {
     last_message_at: Option<MonotonicMs>,
-    /// The leader's last index at the replica's latest message.
-    leader_end: u64,
-    /// The time and the leader's last index at the message before that.
-    before: Option<(MonotonicMs, u64)>,
+    /// The time of an earlier message, and the leader's last index then, which the replica has yet to reach.
+    awaited: Option<(MonotonicMs, u64)>,
     caught_up_at: Option<MonotonicMs>,
 }
 
@@ -32,13 +30,7 @@ impl RaftNode {
         if !self.is_leader() {
             return;
         }
-        let leader_end = self.raw.raft.raft_log.last_index();
-        let seen = self.progress.replicas.entry(from).or_default();
-        if seen.last_message_at != Some(self.now) {
-            seen.before = seen.last_message_at.map(|at| (at, seen.leader_end));
-            seen.last_message_at = Some(self.now);
-            seen.leader_end = leader_end;
-        }
+        self.progress.replicas.entry(from).or_default().last_message_at = Some(self.now);
     }
 
     /// Updates the caught-up times after each step.
@@ -51,20 +43,21 @@ impl RaftNode {
         if !self.is_leader() {
             return;
         }
-        let tracker = self.raw.raft.prs();
+        let (tracker, leader_end) = (self.raw.raft.prs(), self.raw.raft.raft_log.last_index());
         for (node, seen) in &mut self.progress.replicas {
             let matched = tracker.get(raft_id(*node)).map_or(0, |progress| progress.matched);
             if seen.last_message_at != Some(now) {
                 continue;
             }
-            // Under load a replica always lags slightly. It counts as caught up at its previous message if it now has
-            // everything that the leader had then.
-            if seen.leader_end <= matched {
-                seen.caught_up_at = Some(now);
-            } else if let Some((at, leader_end)) = seen.before
-                && leader_end <= matched
-            {
+            // Under load a replica always lags by a round trip, in which it may send many messages. It counts as caught
+            // up at an earlier one once it has everything that the leader had then.
+            if let Some((at, _)) = seen.awaited.take_if(|(_, end)| *end <= matched) {
                 seen.caught_up_at = Some(at);
+            }
+            if leader_end <= matched {
+                (seen.caught_up_at, seen.awaited) = (Some(now), None);
+            } else {
+                seen.awaited.get_or_insert((now, leader_end));
             }
         }
     }

@@ -569,6 +569,26 @@ fn the_leader_reports_the_progress_of_each_replica() {
     assert!(0 < metrics.log_bytes && metrics.elections_started_count == 1);
 }
 
+#[test]
+fn replicas_that_lag_only_by_a_long_round_trip_count_as_caught_up() {
+    let mut cluster = Cluster::with_leader();
+    let mut in_flight = std::collections::VecDeque::<Vec<(usize, usize, PeerMessage)>>::new();
+    for number in 0..100 {
+        cluster.now = cluster.now.plus_ms(TICK_MS);
+        cluster.nodes.iter_mut().flatten().for_each(RaftNode::tick);
+        cluster.submit(0, topic(number));
+        // Each message takes two ticks.
+        for (from, to, message) in in_flight.drain(..in_flight.len().saturating_sub(1)).flatten() {
+            cluster.deliver(from, to, &message);
+        }
+        (0..3).for_each(|at| cluster.turn(at));
+        in_flight.push_back(std::mem::take(&mut *cluster.wires.lock()));
+    }
+    for replica in cluster.node(0).quorum().replicas {
+        assert!(cluster.now.since_ms(replica.last_caught_up.unwrap()) <= 12 * TICK_MS, "{replica:?}");
+    }
+}
+
 /// The commit notification and `MsgTimeoutNow` arrive together.
 #[test]
 fn a_transfer_target_knows_that_the_old_leader_applied_the_last_entry() {
