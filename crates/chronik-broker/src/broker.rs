@@ -274,6 +274,11 @@ impl Broker {
         self.quotas.are_set()
     }
 
+    /// Whether fetches wait for the memory of unsent responses.
+    pub fn lacks_response_memory(&self) -> bool {
+        self.record_memory.is_contended(self.cluster.clock.now().monotonic)
+    }
+
     /// Charges a request's processing time to its client's request quota.
     pub fn spend_time(&self, now: MonotonicMs, connection: &Connection, seconds: f64) {
         self.quotas.spend_time(now, connection, seconds);

@@ -44,6 +44,11 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
+    /// Whether requests wait for memory that the service has put into unsent responses.
+    fn lacks_response_memory(&self) -> bool {
+        false
+    }
+
     /// Reports the thread time that a request has used.
     fn spent(&self, now: Now, connection: &Connection, time: Duration) {
         let _: (Now, &Connection, Duration) = (now, connection, time);

@@ -96,6 +96,10 @@ impl Service for BrokerService {
         self.broker.has_quotas()
     }
 
+    fn lacks_response_memory(&self) -> bool {
+        self.broker.lacks_response_memory()
+    }
+
     fn spent(&self, now: Now, connection: &Connection, time: Duration) {
         self.broker.spend_time(now.monotonic, connection, time.as_secs_f64());
     }

@@ -153,6 +153,10 @@ impl Remote {
                 memory.try_reserve(&found.batches, preceding_bytes)
             });
             if lease.is_none() {
+                // Otherwise the response has records, and the next one starts with this partition.
+                if preceding_bytes == 0 {
+                    memory.record_wait(now);
+                }
                 return pending();
             }
         }

@@ -1,12 +1,15 @@
 //! Bounds the record data that unsent fetch responses keep in memory.
 //!
 //! A response shares batches with the tail ring, and keeps them alive after the ring has dropped them. If the budget is
-//! spent, a fetch responds with file regions instead, so it never waits for memory.
+//! spent, a fetch responds with file regions instead. Only reads of the bucket wait for memory, and stalled readers then
+//! lose their connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use chronik_types::MonotonicMs;
+use parking_lot::Mutex;
 
 /// What a batch costs beyond its bytes: its entries in the response and in the send queue.
 const ENTRY_BYTES: u64 = 128;
@@ -15,16 +18,31 @@ const ENTRY_BYTES: u64 = 128;
 /// bytes at once, so slow consumers leave half of the budget to consumers that keep up.
 const SMALL_RESPONSE_BYTES: u64 = 1 << 20;
 
+/// For how long the budget counts as contended after a read has found it spent, in milliseconds. Clients repeat their
+/// fetches sooner.
+const CONTENDED_MS: u64 = 10_000;
+
 /// The budget that the responses to all consumers share.
 #[derive(Debug)]
 pub(crate) struct RecordMemory {
     limit_bytes: u64,
     used_bytes: AtomicU64,
+    awaited_at: Mutex<Option<MonotonicMs>>,
 }
 
 impl RecordMemory {
     pub(crate) fn new(limit_bytes: u64) -> Arc<Self> {
-        Arc::new(Self { limit_bytes, used_bytes: AtomicU64::new(0) })
+        Arc::new(Self { limit_bytes, used_bytes: AtomicU64::new(0), awaited_at: Mutex::default() })
+    }
+
+    /// Records that a read has to wait for memory.
+    pub(crate) fn record_wait(&self, now: MonotonicMs) {
+        *self.awaited_at.lock() = Some(now);
+    }
+
+    /// Whether reads wait for memory.
+    pub(crate) fn is_contended(&self, now: MonotonicMs) -> bool {
+        self.awaited_at.lock().is_some_and(|at| now.since_ms(at) < CONTENDED_MS)
     }
 
     /// Reserves the memory of `batches`, which follow `preceding_bytes` of records in their response.

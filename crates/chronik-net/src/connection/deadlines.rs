@@ -68,7 +68,11 @@ impl Task {
                 && budgets.requests_of(self.peer).waiting_count() > 0
         };
         if !self.sender.is_empty() {
-            let is_contended = || budgets.responses.is_spent() || blocks_requests();
+            let is_contended = || {
+                budgets.responses.is_spent()
+                    || blocks_requests()
+                    || self.shared.service.lacks_response_memory()
+            };
             let deadline = check_stall(limits, self.deadlines.sent_at, now, is_contended)
                 .map_err(CloseReason::SlowReader)?;
             self.deadlines.frame_progress = None;

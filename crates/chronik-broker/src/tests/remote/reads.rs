@@ -38,6 +38,20 @@ fn consumer_reads_across_both_tiers_also_after_a_crash() {
 }
 
 #[test]
+fn read_that_waits_for_memory_lets_stalled_clients_be_closed() {
+    let setup = in_both_tiers().restart_with(|config| config.response_record_bytes_max = 0);
+    setup.fetch(3);
+    assert!(!setup.fixture.broker.lacks_response_memory(), "local records are sent from their files");
+    for _ in 0..3 {
+        setup.fetch(0);
+        setup.pass(250);
+    }
+    assert!(setup.fixture.broker.lacks_response_memory());
+    setup.pass(10_000);
+    assert!(!setup.fixture.broker.lacks_response_memory());
+}
+
+#[test]
 fn share_fetches_and_dead_letters_read_both_tiers() {
     let setup = in_both_tiers();
     let (fixture, topic_id) = (&setup.fixture, setup.fixture.image().topic(TOPIC).unwrap().id);
