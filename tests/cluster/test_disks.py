@@ -435,6 +435,20 @@ def test_node_with_a_full_disk_serves_its_sole_replicas_even_after_a_restart(bin
 
 
 @pytest.mark.privileged
+def test_follower_with_a_full_disk_logs_a_summary(binary: Path, is_long: bool) -> None:
+    with unstarted_cluster(binary, is_long) as cluster, small_disks(cluster, 32 << 20) as disks:
+        start(cluster, {TOPIC: (100, 3)})
+        node = cluster.followers()[0]
+        with filled(disks[node.node_id]):
+            await_withdrawal(cluster, node, "disk_full")
+            for index in range(100):
+                write(cluster, TOPIC, index, wire.batch(bytes(10_000)).encode())
+            time.sleep(STABLE_S)
+            assert node.log().count("will retry") < 50
+        await_return(cluster, node)
+
+
+@pytest.mark.privileged
 def test_operators_can_free_space_if_all_disks_are_full(binary: Path, is_long: bool) -> None:
     with (
         unstarted_cluster(binary, is_long) as cluster,

@@ -84,6 +84,16 @@ pub(crate) struct PartitionServices {
     pub(crate) fetch_window_ms: u64,
     /// `quorum.lease.required`.
     pub(crate) is_lease_required: bool,
+    pub(crate) log_failures: chronik_log::RepeatedWarning,
+}
+
+impl PartitionServices {
+    /// Reports a failed operation on a log. One disk fails it for many partitions, at each retry.
+    pub(crate) fn warn_of_failure(&self, topic: &str, index: PartitionIndex, text: std::fmt::Arguments<'_>) {
+        if let Some(unlogged) = self.log_failures.admit(self.clock.now().monotonic) {
+            tracing::warn!(topic, partition = index.get(), "{text}{unlogged}");
+        }
+    }
 }
 
 /// One partition of one topic on this broker.

@@ -93,6 +93,7 @@ impl Partitions {
         let services = Arc::new(PartitionServices {
             fetch_window_ms: cluster.fetch_silence_ms(cluster.config.quorum_lease_ms),
             is_lease_required: cluster.config.quorum_lease_required,
+            log_failures: chronik_log::RepeatedWarning::default(),
             isr_batcher,
             first_batches: FirstBatches::default(),
             worklists: Worklists::default(),
@@ -369,8 +370,8 @@ impl Partitions {
             Ok(()) | Err(RoleChangeError::Log(LogError::Offline { .. })) => true,
             Err(RoleChangeError::Postponed) => false,
             Err(RoleChangeError::Log(error)) => {
-                let (topic, partition) = (&*partition.topic, partition.index.get());
-                tracing::error!(topic, partition, "cannot change the replica's role: {error}");
+                let text = format_args!("cannot change the replica's role: {error}");
+                self.services.warn_of_failure(&partition.topic, partition.index, text);
                 true
             }
         }
@@ -555,7 +556,7 @@ impl Partitions {
             // The directory's state was logged once, and clients retry.
             Err(error @ (LogError::Offline { .. } | LogError::Directory(_))) => Err(error.error_code()),
             Err(error) => {
-                tracing::error!(topic = &*topic.name, partition = index.get(), "cannot open a log: {error}");
+                self.services.warn_of_failure(&topic.name, index, format_args!("cannot open a log: {error}"));
                 Err(error.error_code())
             }
         }

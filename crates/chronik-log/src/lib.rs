@@ -79,6 +79,7 @@ mod maintenance;
 mod manager;
 mod partition_queue;
 mod removal;
+mod repeated_warning;
 mod startup;
 
 pub use append::{
@@ -102,6 +103,7 @@ pub use producer_state::{ProducerSummary, ProducerUser, is_sequence_ahead};
 pub use reader::{FETCH_READ_AHEAD_BYTES_MAX, FileRegion, ReadData, ReadRequest, ReadResult, ReadSource};
 pub use remote::{CleaningPause, RemoteBounds, SegmentSummary};
 pub use repair::Repair;
+pub use repeated_warning::{RepeatedWarning, Unlogged};
 pub use scrub::{Corruption, ScrubStep, Scrubber, ScrubberOptions};
 pub use set_aside::{
     Absence, Dropped, Evidence, SetAsideChunk, SetAsideFile, StrayDir, read_set_aside_batches,

@@ -145,7 +145,8 @@ impl Partitions {
                     offsets.end.get() - 1,
                 ),
                 Err(error) => {
-                    tracing::warn!("Cannot settle the set-aside records of {name}; will retry: {error}");
+                    let text = format_args!("cannot settle the set-aside records; will retry: {error}");
+                    self.services.warn_of_failure(&name.topic, name.partition, text);
                 }
             }
             if self.logs.set_aside_file(&path).is_some() {

@@ -6,18 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use chronik_log::RepeatedWarning;
 use chronik_remote::hold::Hold;
 use chronik_remote::{
     Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, ReaderStats, Store, keys,
 };
-use chronik_types::{MonotonicMs, TimestampMs};
+use chronik_types::TimestampMs;
 use parking_lot::Mutex;
 
 use super::Remote;
 use super::proof::Proof;
-
-/// The least time between two warnings. An outage fails the work of thousands of partitions again and again.
-const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// The kinds of requests to a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,9 +101,7 @@ pub(super) struct Counters {
 #[derive(Default)]
 struct Failures {
     last: Option<RemoteFailure>,
-    warned_at: Option<MonotonicMs>,
-    /// The failures since then.
-    unlogged_count: u64,
+    warning: RepeatedWarning,
 }
 
 impl Counters {
@@ -188,14 +184,8 @@ impl Remote {
     pub(crate) fn report_failure(&self, work: impl Display, cause: impl Display) {
         let (now, message) = (self.now(), format!("Cannot {work}: {cause}"));
         let mut failures = self.counters.failures.lock();
-        if failures.warned_at.is_none_or(|at| WARNING_INTERVAL_MS <= now.monotonic.since_ms(at)) {
-            failures.warned_at = Some(now.monotonic);
-            match std::mem::take(&mut failures.unlogged_count) {
-                0 => tracing::warn!("{message}; will retry"),
-                count => tracing::warn!("{message}; will retry ({count} other failures were not logged)"),
-            }
-        } else {
-            failures.unlogged_count += 1;
+        if let Some(unlogged) = failures.warning.admit(now.monotonic) {
+            tracing::warn!("{message}; will retry{unlogged}");
         }
         failures.last = Some(RemoteFailure { at: now.wall, message });
     }

@@ -125,6 +125,7 @@ struct State {
     due: PartitionQueue<Reverse<u64>>,
     /// The wall-clock times at which unchanged logs may need cleaning.
     lag_ends: PartitionQueue<i64>,
+    disk_failures: crate::RepeatedWarning,
 }
 
 struct Failures {
@@ -304,7 +305,9 @@ impl Cleaner {
             CleanError::Changed => {}
             // A full disk or an offline directory (which is already reported) does not make the log uncleanable.
             CleanError::Log(LogError::DiskFull { .. } | LogError::Offline { .. } | LogError::Closed) => {
-                tracing::warn!(%partition, %error, "cannot clean the log; will retry");
+                if let Some(unlogged) = state.disk_failures.admit(now.monotonic) {
+                    tracing::warn!(%partition, %error, "cannot clean the log; will retry{unlogged}");
+                }
                 state.deferred.insert(partition.clone(), until);
             }
             CleanError::Batch { .. }

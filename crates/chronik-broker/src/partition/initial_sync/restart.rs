@@ -37,11 +37,8 @@ impl Partition {
             let restarted =
                 self.without_appends(|| self.restart_initial_sync(now, leader, &response), |done| done);
             if let Err(error) = restarted {
-                tracing::warn!(
-                    topic = &*self.topic,
-                    partition = self.index.get(),
-                    "cannot restart the initial sync: {error}"
-                );
+                let text = format_args!("cannot restart the initial sync: {error}");
+                self.services.warn_of_failure(&self.topic, self.index, text);
                 return Applied::Wait { position: self.fetch_position(), delay_ms: STORAGE_BACKOFF_MS };
             }
         }
