@@ -13,8 +13,9 @@ from membership import cli
 from partial_failures import SETTINGS, TOPIC, on_hosts, under_load
 from workload import all_in_sync
 
+import wire
 from checks import expect
-from cluster import LONG_BROKER_SESSION, Cluster, Node, eventually
+from cluster import LONG_BROKER_SESSION, Cluster, Node, create_topics, eventually
 from daemon import settings_of
 
 pytestmark = [pytest.mark.suite("cluster-standings", processes=3), pytest.mark.full, pytest.mark.chronik_only]
@@ -74,6 +75,39 @@ def test_node_with_an_unreachable_kafka_port_is_degraded(binary: Path, is_contro
         producer.await_writes("after the restart")
         network.heal()
         await_recovery(cluster, node, witness, "degraded")
+
+
+@pytest.mark.privileged
+@pytest.mark.needs("network")
+def test_node_whose_large_packets_are_dropped_is_degraded(binary: Path) -> None:
+    with on_hosts(binary, {}) as (cluster, network), under_load(cluster) as producer:
+        node, witness = pick(cluster, False)
+        for other in set(cluster.nodes) - {node}:
+            network.drop_large(node.node_id, KAFKA_PORT, other.host)
+        await_degraded(cluster, node, witness)
+        producer.await_writes("during the fault")
+        network.heal()
+        await_recovery(cluster, node, witness, "degraded")
+
+
+@pytest.mark.privileged
+@pytest.mark.needs("network")
+def test_node_that_cannot_fetch_keeps_the_partitions_that_need_it(binary: Path) -> None:
+    with on_hosts(binary, {}) as (cluster, network), under_load(cluster) as producer:
+        node, witness = pick(cluster, False)
+        with witness.connect() as connection:
+            expect("CreateTopics", create_topics(connection, {"pairs": (3, 2)})["pairs"], (0, None))
+        all_in_sync(cluster, ["pairs"])
+        led = [index for index, it in enumerate(witness.describe("pairs")) if it.leader == node.node_id]
+        expect("partitions that it leads", len(led), 1)
+        for other in set(cluster.nodes) - {node}:
+            network.cut_port(other.node_id, KAFKA_PORT, node.host)
+        await_degraded(cluster, node, witness)
+        producer.await_writes("during the fault")
+        time.sleep(OBSERVED_S)
+        with node.connect() as connection:
+            expect("produce", wire.produce(connection, "pairs", wire.batch(b"value").encode(), partition=led[0])[0], 0)
+        network.heal()
 
 
 @ON_ANY_NODE

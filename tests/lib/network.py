@@ -156,6 +156,11 @@ class Network:
         """Drop packets from an address to one TCP port of a node."""
         self.run_on(to, "iptables", "-w", "-A", "INPUT", "-p", "tcp", "--dport", str(port), "-s", source, "-j", "DROP")
 
+    def drop_large(self, node: int, port: int, target: str) -> None:
+        """Drop the packets above 1,000 bytes from one TCP port of a node to an address."""
+        rule = ("-p", "tcp", "--sport", str(port), "-d", target, "-m", "length", "--length", "1001:", "-j", "DROP")
+        self.run_on(node, "iptables", "-w", "-A", "OUTPUT", *rule)
+
     def silence(self, node: int, target: str) -> None:
         """Drop all packets from a node to an address."""
         self.run_on(node, "iptables", "-w", "-A", "OUTPUT", "-d", target, "-j", "DROP")

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use chronik_metadata::{PartitionImage, PartitionRef, SetPartitionLeader, Standing, UNREACHABLE_MS};
-use chronik_types::NodeId;
+use chronik_types::{NodeId, PartitionIndex, TopicId};
 
 use crate::elections::online_among;
 use crate::ranking::Ranking;
@@ -28,7 +28,12 @@ pub fn preferred_elections<'a>(
 ///
 /// A degraded leader may have shrunk its ISR to itself, because its followers cannot reach it. The ELR then has all
 /// committed records.
-pub fn demotion_elections(ranking: &Ranking<'_>, node: NodeId, count_max: usize) -> Vec<SetPartitionLeader> {
+pub fn demotion_elections(
+    ranking: &Ranking<'_>,
+    node: NodeId,
+    count_max: usize,
+    may_hand_over: impl Fn((TopicId, PartitionIndex), NodeId) -> bool,
+) -> Vec<SetPartitionLeader> {
     let (own, image) = (ranking.standing(node), ranking.image());
     let topics: Vec<_> = if own == Standing::Degraded {
         image.topics().collect()
@@ -42,14 +47,14 @@ pub fn demotion_elections(ranking: &Ranking<'_>, node: NodeId, count_max: usize)
         .is_some_and(|it| it.wait_ms == UNREACHABLE_MS);
     let all = topics.flat_map(|topic| topic.partitions().map(move |(index, state)| (topic, index, state)));
     let led = all.filter(|(_, _, state)| state.leader == Some(node) && !state.is_recovering);
-    plan(ranking, led, count_max, |(topic, _, state), online| {
+    plan(ranking, led, count_max, |(topic, index, state), online| {
         let is_alone = own == Standing::Degraded && state.isr.len() == 1;
         // An ELR member that has just returned will fetch what it lacks, if it can reach the leader.
         let is_awaited = |other: Standing| is_alone && other == Standing::Settling && !is_unreachable;
         let is_better = |other: Standing| other < own && !is_awaited(other);
         let complete = trusted(state, if is_alone { &state.elr } else { &state.isr }, online);
         let better = complete.filter(|other| is_better(ranking.standing(*other)));
-        ranking.shortlist(&topic.name, state, better)
+        ranking.shortlist(&topic.name, state, better.filter(|other| may_hand_over((topic.id, index), *other)))
     })
 }
 

@@ -4,6 +4,9 @@
 //! Replicas are placed on all registered brokers, including offline ones. A broker that is offline or shutting down
 //! stays out of the ISR until it has caught up, and the first active replica leads. With node 2 of three offline, a
 //! partition may be `replicas=[2, 3, 1], leader=3, ISR=[3, 1]`, and needs no reassignment when node 2 returns.
+//!
+//! A demoted, unstable or degraded broker is placed like an offline one: only if the others are too few, or span too few
+//! racks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +16,15 @@ use chronik_metadata::{AssignPartition, Command, MetadataImage, SetPartitionLead
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use crate::api_error::ApiError;
+use crate::ranking::low_standings;
 use crate::topics::PARTITIONS_PER_REQUEST_MAX;
 
 /// Places the partitions of one request, or of one controller initialization, on the brokers of one image.
 pub struct Placer {
     brokers: Vec<Broker>,
     active: BTreeSet<NodeId>,
+    /// The brokers with a low standing.
+    avoided: BTreeSet<NodeId>,
     /// The brokers that were left out because they are cordoned.
     cordoned: BTreeSet<NodeId>,
     /// Each node's number of preferred leaderships, including those planned by this placer.
@@ -51,12 +57,14 @@ impl Placer {
                 is_active: broker.is_active(),
             })
             .collect();
+        let avoided = low_standings(image).into_keys().collect();
         let active = image.active_brokers().map(|broker| broker.id).collect();
         let preferred_counts =
             brokers.iter().map(|broker| (broker.node, image.preferred_count(broker.node))).collect();
         Self {
             brokers,
             active,
+            avoided,
             cordoned: BTreeSet::new(),
             preferred_counts,
             follower_counts: image.follower_counts().collect(),
@@ -90,6 +98,15 @@ impl Placer {
         }
     }
 
+    /// The brokers, with those of a low standing marked as inactive if enough others are active.
+    fn candidates(&self, replication_factor: usize) -> Vec<Broker> {
+        let is_sound = |broker: &Broker| broker.is_active && !self.avoided.contains(&broker.node);
+        if self.brokers.iter().filter(|broker| is_sound(broker)).count() < replication_factor {
+            return self.brokers.clone();
+        }
+        self.brokers.iter().map(|broker| Broker { is_active: is_sound(broker), ..broker.clone() }).collect()
+    }
+
     /// Places the partitions of a new topic.
     pub fn place_topic(
         &mut self,
@@ -101,7 +118,7 @@ impl Placer {
         let order = (partition_count == 1).then(|| self.start_order());
         let start = Start::NewTopic(order.as_ref().unwrap_or(&self.preferred_counts));
         let replicas = assign_spread(
-            &self.brokers,
+            &self.candidates(replication_factor),
             partition_count,
             factor(replication_factor),
             start,
@@ -136,7 +153,7 @@ impl Placer {
         let last = topic.partition(last).and_then(|last| last.replicas.first());
         let start = last.map_or(Start::NewTopic(&self.preferred_counts), |last| Start::After(*last));
         let replicas = assign_spread(
-            &self.brokers,
+            &self.candidates(self.replicas_of(topic)),
             additional_count,
             factor(self.replicas_of(topic)),
             start,

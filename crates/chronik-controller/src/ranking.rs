@@ -41,13 +41,9 @@ type LastingRank = (Standing, usize, bool);
 impl<'a> Ranking<'a> {
     /// Creates the ranking.
     pub fn new(image: &'a MetadataImage, preferences: &'a Preferences) -> Self {
-        let mut standings: BTreeMap<_, _> =
-            image.demoted().into_iter().map(|it| (it, Standing::Demoted)).collect();
-        let automatic = image.registrations().map(|node| (node.id, node.automatic_standing()));
-        standings.extend(automatic.filter(|(_, standing)| *standing != Standing::Normal));
         let has_racks = STANDING_FORMAT <= image.format_version()
             && (!preferences.static_racks.is_empty() || image.is_config_in_use(LEADER_RACKS));
-        Self { image, preferences, standings, has_racks }
+        Self { image, preferences, standings: low_standings(image), has_racks }
     }
 
     pub(crate) fn image(&self) -> &'a MetadataImage {
@@ -151,6 +147,13 @@ impl<'a> Ranking<'a> {
             (counts.in_sync < counts.out_of_sync, self.standing(*node))
         })
     }
+}
+
+/// The stored standings other than normal.
+pub(crate) fn low_standings(image: &MetadataImage) -> BTreeMap<NodeId, Standing> {
+    let demoted = image.demoted().into_iter().map(|it| (it, Standing::Demoted));
+    let automatic = image.registrations().map(|node| (node.id, node.automatic_standing()));
+    demoted.chain(automatic.filter(|(_, standing)| *standing != Standing::Normal)).collect()
 }
 
 /// The nodes with the lowest rank.

@@ -56,8 +56,10 @@ fn respond(
         .topics
         .iter()
         .map(|topic| {
-            let is_allowed =
-                may_see_all || permissions.authorize(Operation::Describe, AclResource::topic(&topic.topic));
+            // The topic of a node's probe has no partitions.
+            let is_allowed = may_see_all
+                || topic.partitions.is_empty()
+                || permissions.authorize(Operation::Describe, AclResource::topic(&topic.topic));
             let partitions = topic.partitions.iter().map(|partition| {
                 let response = EpochEndOffset { partition: partition.partition, ..Default::default() };
                 let found = if is_allowed {

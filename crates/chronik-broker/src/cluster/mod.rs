@@ -10,6 +10,7 @@ mod lost_brokers;
 mod proposals;
 mod unissued_ids;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -21,6 +22,7 @@ use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImag
 use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_security::Authorizer;
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now};
+use parking_lot::Mutex;
 
 use crate::audit::Audit;
 use crate::clock::SharedClock;
@@ -61,6 +63,8 @@ pub struct Cluster {
     pub(crate) incarnation: u128,
     pub(crate) lost_brokers: LostBrokers,
     pub(crate) unissued_ids: UnissuedIds,
+    /// Whether this broker could fetch from each other one, as far as its probes show.
+    pub(crate) usable_paths: Mutex<BTreeMap<(NodeId, BrokerEpoch), bool>>,
     pub(crate) controller_channel: OnceLock<Arc<dyn ControllerChannel>>,
     connections: OnceLock<Arc<dyn Connections>>,
     next_parked_id: AtomicU64,
@@ -82,6 +86,7 @@ impl Cluster {
             incarnation: random.next_u128(),
             lost_brokers: LostBrokers::default(),
             unissued_ids: UnissuedIds::default(),
+            usable_paths: Mutex::default(),
             controller_channel: OnceLock::new(),
             connections: OnceLock::new(),
             audit: Audit::default(),

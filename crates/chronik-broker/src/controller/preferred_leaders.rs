@@ -4,6 +4,8 @@
 //! A partition keeps its leader if that broker is unreachable, or if the preferred replica does not catch up. Appends
 //! are paused only after that replica has shown that it can: it must first fetch the existing records in the same time.
 //!
+//! A leader becomes a follower, so it also keeps a partition if it could not fetch from the successor.
+//!
 //! A node that may never be able to forward the election proposes it without a pause, as Kafka does.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -196,12 +198,36 @@ impl Controller {
         self.elect_unless_lagging(round, elections, step_down);
     }
 
+    /// LEAD-5: whether a partition that this broker leads stays as writable under `successor`. A degraded broker is
+    /// removed from an ISR that can spare it. It needs proof otherwise, because its paths are known to be bad.
+    pub(super) fn may_hand_over(
+        &self,
+        image: &MetadataImage,
+        (topic_id, index): (TopicId, PartitionIndex),
+        successor: NodeId,
+    ) -> bool {
+        let key = image.broker(successor).map(|broker| (broker.id, broker.epoch));
+        let is_usable = key.and_then(|key| self.cluster.usable_paths.lock().get(&key).copied());
+        let partition = self.partitions.get(topic_id, index);
+        if image
+            .broker(self.cluster.node_id())
+            .is_some_and(|it| it.automatic_standing() == Standing::Degraded)
+        {
+            let now = self.cluster.clock.now().monotonic;
+            is_usable == Some(true) || !partition.is_some_and(|it| it.needs_this_replica(now))
+        } else {
+            is_usable != Some(false) || !partition.is_some_and(|it| it.role().is_leading())
+        }
+    }
+
     fn elect_unless_lagging(
         self: &Arc<Self>,
         round: Arc<Round>,
         mut elections: Vec<SetPartitionLeader>,
         step_down: StepDown,
     ) {
+        elections
+            .retain(|it| it.leader.is_none_or(|to| self.may_hand_over(&round.image, key_of(it), NodeId(to))));
         let (is_degraded, catch_up_ms) = (step_down.standing == Standing::Degraded, step_down.catch_up_ms());
         let handovers = elections.iter().filter_map(|election| {
             let (topic_id, index) = key_of(election);

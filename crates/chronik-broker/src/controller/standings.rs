@@ -3,6 +3,7 @@
 //! The controller stores which nodes are unstable or degraded. A node that stands badly hands over its leaderships and the
 //! controller role itself, because the other nodes may be unable to reach its Kafka port.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use chronik_controller::{NodeHistory, Preferences, Ranking, demotion_elections, describe_impairment};
@@ -118,9 +119,20 @@ impl Controller {
             return again;
         }
         drop(state);
-        let elections = demotion_elections(&Ranking::new(&image, &preferences), own, PREFERRED_PER_STEP_MAX);
+        let has_kept = Cell::new(false);
+        let may_hand_over = |key, successor| {
+            let is_allowed = self.may_hand_over(&image, key, successor);
+            has_kept.set(has_kept.get() || !is_allowed);
+            is_allowed
+        };
+        let ranking = Ranking::new(&image, &preferences);
+        let elections = demotion_elections(&ranking, own, PREFERRED_PER_STEP_MAX, may_hand_over);
         let mut state = self.standings.0.lock();
         (state.next_handover_at, state.is_handing_over) = (again, !elections.is_empty());
+        if elections.is_empty() && has_kept.get() {
+            state.next_handover_at = Some(now.plus_ms(HANDOVER_RETRY_MS));
+            return state.next_handover_at;
+        }
         if elections.is_empty() {
             // The end of a node's settling changes no image.
             state.handed_over_in = preferences.settling.is_empty().then(|| image.applied_index());

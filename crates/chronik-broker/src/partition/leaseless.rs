@@ -37,6 +37,11 @@ impl Partition {
         self.with_idle_fetches(|leader| leader.stopped_replicas(now, self.services.fetch_window_ms).collect())
     }
 
+    /// Whether this broker leads, and writes would stop under a successor that it cannot follow.
+    pub(crate) fn needs_this_replica(&self, now: MonotonicMs) -> bool {
+        self.with_idle_fetches(|it| it.has_no_spare_member(now, self.services.fetch_window_ms)) == Some(true)
+    }
+
     /// Fails the requests that need the quorum lease, and those of producers and consumers unless they are still served.
     /// As with any deposed leader, appends in flight may still commit. Returns whether they are served without a lease.
     pub(crate) fn on_lease_lost(self: &Arc<Self>, now: Now) -> bool {

@@ -40,10 +40,16 @@ impl Membership for LeaderContext<'_> {
     }
 
     fn is_degraded(&self, node: NodeId) -> bool {
-        // A reassignment may need it in the ISR to complete.
+        // A reassignment that keeps it may need it in the ISR to complete, but only after the other replicas are copied.
+        let is_awaited = |state: &Arc<chronik_metadata::PartitionImage>| {
+            state.moving.as_ref().is_some_and(|moving| {
+                moving.target.contains(&node)
+                    && moving.target.iter().all(|other| *other == node || !state.is_copying(*other))
+            })
+        };
         let state = || self.image.topic_by_id(self.key.topic_id)?.partition(self.key.index);
         self.image.broker(node).is_some_and(|it| it.automatic_standing() == Standing::Degraded)
-            && state().is_none_or(|state| state.moving.is_none())
+            && !state().is_some_and(is_awaited)
     }
 }
 

@@ -5,6 +5,9 @@
 //!
 //! No probe counts as faster than this broker's own timer was late. Otherwise two brokers that pause at the same moments
 //! would seem fast to each other, and blame a third that is no slower.
+//!
+//! A path may drop only large packets, as with a wrong MTU. So some probes are large in both directions: the first, every
+//! tenth, each after a failed one, and all from or to an impaired node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,6 +15,7 @@ use std::sync::Arc;
 use chronik_metadata::{PathDelay, STANDING_FORMAT, UNREACHABLE_MS};
 use chronik_protocol::frame::encode_request;
 use chronik_protocol::messages::OffsetForLeaderEpochRequest;
+use chronik_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderTopic;
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
@@ -26,6 +30,12 @@ const BROKERS_MIN: usize = 3;
 /// period of pauses.
 const PHASE_STEP: u64 = 618;
 const PROBE_VERSION: i16 = 4;
+/// The size of a large probe. It exceeds a jumbo frame, but fits into TCP's initial window.
+const LARGE_PROBE_BYTES: usize = 10_000;
+/// The number of small probes between two large ones.
+const SMALL_PROBE_COUNT: u8 = 9;
+/// A broker counts as unreachable once a probe has waited for this many intervals.
+const STALLED_INTERVALS: u64 = 5;
 
 /// The paths to the other active brokers.
 #[derive(Default)]
@@ -46,8 +56,28 @@ struct Path {
     probe: Probe,
     /// Whether the last probe that has ended failed.
     has_failed: bool,
+    /// Whether that probe was large.
+    was_large: bool,
+    /// The number of small probes before the next large one.
+    small_count: u8,
     /// The samples of the probe and of the replication, oldest first.
     samples: VecDeque<[u32; 2]>,
+}
+
+impl Path {
+    /// Whether this broker could fetch from the other one, if that is known.
+    fn is_usable(&self, now: MonotonicMs, stalled_ms: u64) -> Option<bool> {
+        let is_stalled = matches!(self.probe, Probe::SentAt(at) if stalled_ms <= now.since_ms(at));
+        if self.has_failed || is_stalled { Some(false) } else { self.was_large.then_some(true) }
+    }
+
+    /// Starts a probe, and returns whether it is large.
+    fn begin_probe(&mut self, now: MonotonicMs, is_suspected: bool) -> bool {
+        let is_large = is_suspected || self.has_failed || self.small_count == 0;
+        self.small_count = if is_large { SMALL_PROBE_COUNT } else { self.small_count - 1 };
+        self.probe = Probe::SentAt(now);
+        is_large
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -89,8 +119,9 @@ impl ReplicaFetchers {
         let active: Vec<_> = image.active_brokers().map(|broker| (broker.id, broker.epoch)).collect();
         let own = self.cluster.epoch_in(&image).map(|epoch| (self.cluster.node_id(), epoch));
         let is_measuring = STANDING_FORMAT <= image.format_version()
-            && BROKERS_MIN <= image.brokers().count()
+            && 1 < active.len()
             && own.is_some_and(|own| active.contains(&own));
+        let is_impaired = |node| image.broker(node).is_some_and(|it| it.impairment.is_some());
         let late_ms = std::mem::take(&mut state.late_ms);
         state.phase = (state.phase + PHASE_STEP) % 1_000;
         let due_at = now.plus_ms(self.cluster.config.probe_interval_ms * state.phase / 1_000);
@@ -113,19 +144,23 @@ impl ReplicaFetchers {
                 report.push(PathDelay { to: node, probe_ms, replication_ms });
             }
             if !matches!(path.probe, Probe::SentAt(_)) {
-                path.probe = Probe::SentAt(now);
-                idle.extend(endpoint_of(&image, node).map(|address| (key, address)));
+                let is_large =
+                    path.begin_probe(now, is_impaired(node) || is_impaired(self.cluster.node_id()));
+                idle.extend(endpoint_of(&image, node).map(|address| (key, address, is_large)));
             }
         }
+        let stalled_ms = STALLED_INTERVALS * self.cluster.config.probe_interval_ms;
+        let known = state.by_node.iter().filter_map(|(key, it)| Some((*key, it.is_usable(now, stalled_ms)?)));
+        *self.cluster.usable_paths.lock() = known.collect();
         drop(state);
         if is_measuring {
             self.measure_lateness(due_at);
         }
-        if !report.is_empty() {
+        if !report.is_empty() && BROKERS_MIN <= image.brokers().count() {
             self.cluster.metadata.report_paths(report);
         }
-        for (key, address) in idle {
-            self.probe(key, address, now);
+        for (key, address, is_large) in idle {
+            self.probe(key, address, now, is_large);
         }
     }
 
@@ -138,17 +173,26 @@ impl ReplicaFetchers {
         });
     }
 
-    /// Sends an empty request that needs no ACL. `ApiVersions` would mark the connection as a client's, and so subject it
-    /// to the connection limits.
-    fn probe(self: &Arc<Self>, key: (NodeId, BrokerEpoch), address: (String, u16), sent_at: MonotonicMs) {
-        let request = OffsetForLeaderEpochRequest::default();
+    /// Sends a request without partitions, whose response repeats its topic names. `ApiVersions` would mark the connection
+    /// as a client's, and so subject it to the connection limits.
+    fn probe(
+        self: &Arc<Self>,
+        key: (NodeId, BrokerEpoch),
+        address: (String, u16),
+        sent_at: MonotonicMs,
+        is_large: bool,
+    ) {
+        let padding = || OffsetForLeaderTopic { topic: "-".repeat(LARGE_PROBE_BYTES), ..Default::default() };
+        let topics = is_large.then(padding).into_iter().collect();
+        let request = OffsetForLeaderEpochRequest { topics, ..Default::default() };
         let Ok(frame) = encode_request(0, Some(CLIENT_ID), &request, PROBE_VERSION) else { return };
         let fetchers = Arc::downgrade(self);
         let done = move |response: Result<_, _>| {
             let Some(fetchers) = fetchers.upgrade() else { return };
             let took_ms = bounded(fetchers.cluster.clock.now().monotonic.since_ms(sent_at));
             if let Some(path) = fetchers.paths.0.lock().by_node.get_mut(&key) {
-                (path.probe, path.has_failed) = (Probe::TookMs(took_ms), response.is_err());
+                path.probe = Probe::TookMs(took_ms);
+                (path.has_failed, path.was_large) = (response.is_err(), is_large);
             }
         };
         self.peers.call(key.0, PeerChannel::Probes, address, frame, Box::new(done));

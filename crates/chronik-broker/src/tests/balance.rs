@@ -297,6 +297,20 @@ fn replicas_of_a_node_that_stays_offline_are_moved_to_other_nodes() {
 }
 
 #[test]
+fn a_replaced_node_regains_its_share_from_a_controller_that_has_restarted() {
+    let fixture = brokers(4);
+    create(&fixture, "kept", 8);
+    fence(&fixture, 3);
+    run_for(&fixture, 17 * MINUTE_MS, true);
+    assert_eq!(shares(&fixture, &[3]), [(0, 0)]);
+    let fixture = fixture.restart();
+    run_for(&fixture, 2 * MINUTE_MS, true);
+    unfence(&fixture, 3);
+    run_for(&fixture, 3 * MINUTE_MS, true);
+    assert!(6 <= shares(&fixture, &[3])[0].0, "{:?}", shares(&fixture, &[1, 2, 3, 4]));
+}
+
+#[test]
 fn a_node_that_returns_before_re_replication_finishes_keeps_its_replicas() {
     let fixture = brokers(4);
     create(&fixture, "kept", 4);
@@ -374,6 +388,23 @@ fn a_cancelled_move_stays_cancelled_if_an_earlier_controller_started_it() {
     reassign(&fixture, "kept", None);
     run_for(&fixture, 30 * MINUTE_MS, true);
     assert_eq!(replica_lists(&fixture, "kept"), [[1, 2, 3]]);
+}
+
+#[test]
+fn a_cancelled_move_stays_cancelled_under_a_controller_that_has_restarted() {
+    for event in [node_3_stays_offline, decommission_node_3] {
+        let fixture = with_cancelled_move(|fixture| {
+            apply(fixture, vec![SetFormatVersion::new(chronik_metadata::FIRST_EPOCH_FORMAT).into()]);
+            event(fixture);
+        });
+        run_for(&fixture, 5_000, false);
+        let fixture = fixture.restart();
+        run_for(&fixture, 30 * MINUTE_MS, true);
+        assert_eq!(replica_lists(&fixture, "kept"), [[1, 2, 3]]);
+        set(&fixture, NODES_JOINING_CONFIG, "1");
+        run_for(&fixture, 5 * MINUTE_MS, true);
+        assert!(!replica_lists(&fixture, "kept")[0].contains(&3));
+    }
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Builds the planner's input from the metadata and from the nodes' reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::{MetadataImage, TopicImage};
+use chronik_metadata::{MetadataImage, Standing, TopicImage};
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
-use super::types::{Disk, LeadershipCost, Node, NodeState, Partition, Plan};
+use super::types::{Disk, LeadershipCost, Move, Node, NodeState, Partition, Plan};
+use crate::ranking::low_standings;
 use crate::topics::is_internal_topic;
 
 /// Planner input that is not in the metadata.
@@ -27,6 +28,8 @@ pub struct BalanceInput {
     pub nodes: Vec<Node>,
     /// The partitions of all topics.
     pub partitions: Vec<Partition>,
+    /// The standings other than normal.
+    pub standings: BTreeMap<NodeId, Standing>,
 }
 
 impl BalanceInput {
@@ -71,7 +74,7 @@ impl BalanceInput {
                 }
             })
         });
-        Self { nodes: nodes.collect(), partitions: partitions.collect() }
+        Self { nodes: nodes.collect(), partitions: partitions.collect(), standings: low_standings(image) }
     }
 
     /// Runs all steps of the planner.
@@ -79,9 +82,34 @@ impl BalanceInput {
         super::plan(&self.nodes, &self.partitions)
     }
 
-    /// Plans only the re-replication.
+    /// Plans only the re-replication. A move is [harmful](Self::is_harmful) only if no other node can take the replica.
     pub fn repair(&self) -> Plan {
-        super::repair(&self.nodes, &self.partitions)
+        let mut plan = super::repair(&self.nodes, &self.partitions);
+        if !plan.moves.iter().any(|change| self.is_harmful(change)) {
+            return plan;
+        }
+        let mut nodes = self.nodes.clone();
+        for node in nodes.iter_mut().filter(|node| self.standings.contains_key(&node.id)) {
+            node.state = node.state.max(NodeState::Frozen);
+        }
+        let Plan { moves, unplaced } = super::repair(&nodes, &self.partitions);
+        let unplaced: BTreeSet<_> = unplaced.iter().map(|it| (it.topic, it.index)).collect();
+        let mut others: BTreeMap<_, _> = moves.into_iter().map(|it| ((it.topic, it.index), it)).collect();
+        for change in plan.moves.iter_mut().filter(|change| self.is_harmful(change)) {
+            let key = (change.topic, change.index);
+            if let Some(other) = others.remove(&key).filter(|_| !unplaced.contains(&key)) {
+                *change = other;
+            }
+        }
+        plan
+    }
+
+    /// LEAD-5: whether a move adds a replica on a degraded node, or leaves only replicas with a low standing.
+    pub fn is_harmful(&self, change: &Move) -> bool {
+        let is_low = |node: &NodeId| self.standings.contains_key(node);
+        change.added().any(|node| {
+            self.standings.get(&node) == Some(&Standing::Degraded) || change.target.iter().all(is_low)
+        })
     }
 }
 
@@ -179,6 +207,24 @@ mod tests {
             observed.partitions.iter().step_by(3).map(|partition| partition.leadership_cost).collect();
         // Topics are sorted by name.
         assert_eq!(costs, [LeadershipCost::Coordinator, LeadershipCost::Low, LeadershipCost::RoundRobin]);
+    }
+
+    #[test]
+    fn replica_moves_to_a_demoted_node_only_if_no_other_can_take_it() {
+        let log = log();
+        let mut commands: Vec<Command> = vec![CreateTopic::new("single".to_owned(), TopicId(9), 6, 1).into()];
+        for index in (0..6).map(PartitionIndex) {
+            commands.push(AssignPartition::new(TopicId(9), index, &[NodeId(1)]).into());
+        }
+        apply(&log, commands);
+        let states = BTreeMap::from([(NodeId(1), NodeState::Leaving)]);
+        let mut observed = BalanceInput::new(&log.image(), &NodeReports { states, ..NodeReports::default() });
+        observed.standings.insert(NodeId(4), Standing::Demoted);
+        let moves = observed.repair().moves;
+        assert_eq!(moves.len(), 15);
+        for change in moves {
+            assert_eq!(change.target.contains(&NodeId(4)), change.topic != TopicId(9), "{change:?}");
+        }
     }
 
     /// Format 2 did not record an operator's replica count, so the current count is taken as intended.

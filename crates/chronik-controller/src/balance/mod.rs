@@ -15,6 +15,7 @@
 //! joins. 12 replicas on 4 nodes are 3 each, so nodes 1, 2 and 3 each move a replica of a different partition to node
 //! 4.
 
+mod cancelled;
 mod counts;
 mod describe;
 mod disks;
@@ -27,6 +28,7 @@ mod relief;
 mod repair;
 mod types;
 
+pub use cancelled::{MOVES_CANCELLED_CONFIG, cancelled, set_cancelled};
 pub use describe::{Cause, Summary};
 pub use disks::DiskReport;
 pub use input::{BalanceInput, NodeReports, may_need_repair};

@@ -14,7 +14,7 @@ use super::{
     MIN_INSYNC_REPLICAS, ReloadTls, SETTINGS, SettingDef, Settings, TopicOverrides, TopicPolicy, effective,
     entry_if_set, ignored,
 };
-use crate::balance::NODES_JOINING_CONFIG;
+use crate::balance::{MOVES_CANCELLED_CONFIG, NODES_JOINING_CONFIG};
 use crate::roles::{TopicOperation, allows};
 
 /// One broker config as DescribeConfigs shows it. The server builds these from its flags, environment and config file.
@@ -382,7 +382,8 @@ fn with_compatibility_entries(mut entries: Vec<BrokerConfigEntry>) -> Vec<Broker
             documentation: "Accepted for compatibility with Kafka. Of these configs, only the replication throttle rates have an effect.".to_owned(),
         });
     }
-    for (name, documentation) in NODE_LISTS {
+    let cancelled = (MOVES_CANCELLED_CONFIG, "The partitions whose automatic reassignments were cancelled.");
+    for (name, documentation) in NODE_LISTS.into_iter().chain([cancelled]) {
         entries.push(BrokerConfigEntry {
             name: name.to_owned(),
             value: Some(String::new()),
@@ -390,7 +391,7 @@ fn with_compatibility_entries(mut entries: Vec<BrokerConfigEntry>) -> Vec<Broker
             is_static: false,
             is_sensitive: false,
             config_type: ConfigType::List,
-            dynamic: Some(AllowedValues::Nodes),
+            dynamic: (name != MOVES_CANCELLED_CONFIG).then_some(AllowedValues::Nodes),
             documentation: documentation.to_owned(),
         });
     }

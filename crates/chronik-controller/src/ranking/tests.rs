@@ -129,7 +129,7 @@ fn lead_1_better_replica_outside_the_isr_is_not_elected() {
     world.stand(1, Standing::Demoted);
     world.stand(2, Standing::Degraded);
     assert_eq!(world.rebalance(), Some(1));
-    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10)), Some(1));
+    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10, |_, _| true)), Some(1));
     assert_eq!(world.request(), Err(ElectionError::PreferredLeaderNotAvailable));
     assert_eq!(world.fail_over(), Some(2));
 }
@@ -184,12 +184,25 @@ fn degraded_leader_that_is_alone_waits_for_a_returned_elr_member_only_if_that_ca
     world.apply(vec![UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).with_elr(&[NodeId(2)]).into()]);
     world.stand(1, Standing::Degraded);
     world.stand(2, Standing::Settling);
-    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10)), Some(1));
+    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10, |_, _| true)), Some(1));
     let unreachable = Impairment {
         waiting_nodes: vec![8, 9],
         wait_ms: chronik_metadata::UNREACHABLE_MS,
         is_enforced: true,
     };
     world.apply(vec![SetImpairment::new(NodeId(1), Some(unreachable)).into()]);
-    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10)), Some(2));
+    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10, |_, _| true)), Some(2));
+}
+
+#[test]
+fn node_with_a_low_standing_gets_new_replicas_only_if_the_others_are_too_few() {
+    for standing in [Standing::Demoted, Standing::Unstable, Standing::Degraded] {
+        let mut world = World::new(3);
+        world.stand(2, standing);
+        let held_count = |factor| {
+            let lists = crate::Placer::new(&world.log.image()).place_topic(6, factor).unwrap();
+            lists.iter().filter(|list| list.contains(&NodeId(2))).count()
+        };
+        assert_eq!([1, 2, 3].map(held_count), [0, 0, 6], "{standing}");
+    }
 }

@@ -26,10 +26,11 @@ const PARTITIONS_MAX: usize = 500;
 /// A batch is complete at this size.
 const BATCH_BYTES: usize = 256 << 10;
 /// The configs that name the lost cluster's nodes, or that concern only its operation.
-const SKIPPED_CONFIGS: [&str; 9] = [
+const SKIPPED_CONFIGS: [&str; 10] = [
     NODES_LEAVING_CONFIG,
     chronik_metadata::NODES_DEMOTED_CONFIG,
     "cluster.nodes.joining",
+    "cluster.moves.cancelled",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
     // The operator has accepted an earlier loss, and must be told of a new one.

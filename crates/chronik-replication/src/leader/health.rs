@@ -43,6 +43,13 @@ impl Leader {
         self.min_insync().max(2)
     }
 
+    /// Whether the members that have fetched within `window_ms` are just enough for writes. Another leader could then
+    /// not remove this node from the ISR.
+    pub fn has_no_spare_member(&self, now: MonotonicMs, window_ms: u64) -> bool {
+        let stopped_count = self.stopped_replicas(now, window_ms).filter(|it| self.isr.contains(it)).count();
+        self.isr.len() - stopped_count == self.early_removal_floor()
+    }
+
     /// Whether a replica outside the ISR stays there, and is not waited for.
     pub(super) fn keeps_out(&self, progress: &Progress) -> bool {
         progress.health.is_silent

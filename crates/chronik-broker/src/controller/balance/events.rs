@@ -70,6 +70,7 @@ impl Events {
         let is_registered = |node: &NodeId| image.broker(*node).is_some();
         self.offline.retain(|node, _| is_registered(node));
         self.gone.retain(is_registered);
+        self.uneven.retain(|cause, _| !matches!(cause, Cause::Returned(node) if !is_registered(node)));
         let settled_at = now.plus_ms(config.settling_ms);
         self.track_joining(image, settled_at);
         self.track_leaving(image, settled_at);
@@ -101,10 +102,15 @@ impl Events {
                 self.uneven.entry(cause).and_modify(|due| *due = settled_at);
             }
             let gone_at = self.offline.entry(node).or_insert(now).plus_ms(config.replace_after_ms);
-            if gone_at <= now {
-                self.has_new_event |= self.gone.insert(node);
-            } else {
+            // A listed node without replicas was replaced before this process started.
+            let is_replaced =
+                is_first_update && self.listed.contains(&node) && image.node_counts(node).targets == 0;
+            if now < gone_at && !is_replaced {
                 next.push(gone_at);
+            } else if self.gone.insert(node) {
+                // This lists it, so that it gets its share from any later controller.
+                self.uneven.insert(Cause::Returned(node), settled_at);
+                self.has_new_event |= !self.listed.contains(&node);
             }
         }
         next.extend(self.uneven.values().copied().filter(|due| now < *due));
@@ -122,7 +128,9 @@ impl Events {
         for node in listed.iter().filter(|node| image.broker(**node).is_some() && !self.served.contains(node))
         {
             if !self.uneven.keys().any(|cause| joining_node(*cause) == Some(*node)) {
-                self.uneven.insert(Cause::Joined(*node), settled_at);
+                let is_active = image.broker(*node).is_some_and(|it| it.is_active());
+                let cause = if is_active { Cause::Joined(*node) } else { Cause::Returned(*node) };
+                self.uneven.insert(cause, settled_at);
                 self.has_new_event = true;
             }
         }
@@ -182,7 +190,10 @@ impl Events {
 
     /// Returns the causes for which a rebalance is due.
     pub(super) fn due(&self, now: MonotonicMs) -> Vec<Cause> {
-        self.uneven.iter().filter(|(_, due)| **due <= now).map(|(cause, _)| *cause).collect()
+        let is_offline =
+            |cause: &Cause| joining_node(*cause).is_some_and(|it| self.offline.contains_key(&it));
+        let due = self.uneven.iter().filter(|(cause, due)| **due <= now && !is_offline(cause));
+        due.map(|(cause, _)| *cause).collect()
     }
 
     /// Marks these causes as rebalanced.

@@ -11,12 +11,12 @@
 //! | leadership counts differ by more than 3 and 10 % | after 5 minutes | reorder replica lists, except manual ones |
 //!
 //! The controller acts only on these events, so manual placement is preserved between them. It rebalances only while
-//! all nodes are online and no manual reassignment is running: a rolling restart moves nothing, and an operator's plan
-//! is not disturbed.
+//! all nodes are online, none is degraded and no manual reassignment is running: a rolling restart moves nothing, and an
+//! operator's plan is not disturbed.
 //!
-//! A new controller continues where the previous one stopped. Running reassignments and the nodes that are to receive
-//! replicas (`cluster.nodes.joining`) are in the metadata, and every node tracks the other events ([`Events`]). Only
-//! cancellations are kept in the controller's memory, so a new controller restarts a cancelled move.
+//! A new controller continues where the previous one stopped. Running and cancelled reassignments and the nodes that
+//! are to receive replicas (`cluster.nodes.joining`) are in the metadata, and every node tracks the other events
+//! ([`Events`]).
 //!
 //! Balancing never fills a disk, because brokers report their usage ([`Disks`]). If a decommission or re-replication
 //! cannot proceed, the controller reports why ([`Stalls`]).
@@ -35,11 +35,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_controller::RequestedReassignments;
 use chronik_controller::balance::{
-    BalanceInput, Cause, Move, NodeReports, NodeState, Partition, UnplacedReason, balance_leaders,
-    may_need_repair, relieve_disk, set_joining,
+    BalanceInput, Cause, Move, NodeReports, NodeState, Partition, UnplacedReason, balance_leaders, cancelled,
+    may_need_repair, relieve_disk, set_cancelled, set_joining,
 };
 use chronik_metadata::{
-    CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig,
+    CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig, Standing,
 };
 use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
@@ -93,6 +93,8 @@ struct State {
     lacks_disk_space: bool,
     /// The partitions that an operator has taken over. Cleared by the next node event.
     excluded: BTreeSet<Key>,
+    /// Whether this node was the controller at the last run. Otherwise `excluded` follows the metadata.
+    is_controller: bool,
     /// Why the last plan could not place urgent replicas.
     stalls: Stalls,
     /// The current obstacle, and when it was logged.
@@ -123,6 +125,7 @@ struct PlanInputs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
     Offline(NodeId),
+    Degraded(NodeId),
     Reassignment,
     Throttle,
 }
@@ -131,6 +134,7 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Offline(node) => write!(f, "node {node} is offline"),
+            Self::Degraded(node) => write!(f, "node {node} is degraded"),
             Self::Reassignment => f.write_str("a manual reassignment is in progress"),
             Self::Throttle => f.write_str(
                 "replication is throttled. Remove the throttle with kafka-reassign-partitions.sh --verify, \
@@ -143,8 +147,15 @@ impl fmt::Display for Obstacle {
 impl Obstacle {
     /// Returns the first obstacle. Lost nodes and nodes being decommissioned do not count as offline.
     fn of(image: &MetadataImage, states: &BTreeMap<NodeId, NodeState>) -> Option<Self> {
-        let offline = image.brokers().find(|broker| !broker.is_active() && !states.contains_key(&broker.id));
-        let offline = offline.map(|broker| Self::Offline(broker.id));
+        let mut staying = image.brokers().filter(|broker| !states.contains_key(&broker.id));
+        let offline = staying.find_map(|broker| {
+            let degraded = broker.automatic_standing() == Standing::Degraded;
+            if broker.is_active() {
+                degraded.then_some(Self::Degraded(broker.id))
+            } else {
+                Some(Self::Offline(broker.id))
+            }
+        });
         let has_reassignment = || image.moving().any(|(_, _, state)| is_moved_by_operator(state));
         let is_throttled = || THROTTLE_LISTS.iter().any(|name| image.is_config_in_use(name));
         offline
@@ -255,6 +266,15 @@ impl State {
         self.excluded.extend(taken_over);
     }
 
+    /// Adopts the exclusions of another controller. Only the events after them end them.
+    fn adopt_excluded(&mut self, image: &MetadataImage) {
+        let stored = cancelled(image);
+        if stored != self.excluded {
+            self.events.take_new_event();
+            self.excluded = stored;
+        }
+    }
+
     /// Returns whether a plan could have moves. Only then are partitions scanned and their sizes requested.
     fn may_move(&self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> bool {
         may_need_repair(image, &inputs.states)
@@ -315,7 +335,7 @@ impl State {
         }
         self.obstacle = None;
         let mut plan = observed.plan();
-        plan.moves.retain(is_free);
+        plan.moves.retain(|change| is_free(change) && !observed.is_harmful(change));
         if plan.moves.is_empty() {
             self.events.mark_done(&inputs.causes);
             return None;
@@ -337,7 +357,7 @@ impl State {
         &mut self,
         now: MonotonicMs,
         image: &MetadataImage,
-        BalanceInput { nodes, partitions }: &BalanceInput,
+        observed @ BalanceInput { nodes, partitions, .. }: &BalanceInput,
         reports: NodeReports,
     ) -> Option<Work> {
         let is_placed_by_operator = |partition: &Partition| {
@@ -345,11 +365,12 @@ impl State {
             state.is_some_and(|state| state.wanted.is_some())
         };
         for cause in self.drift.due(now) {
-            let plan = if let Cause::FullDisk(node) = cause {
+            let mut plan = if let Cause::FullDisk(node) = cause {
                 relieve_disk(nodes, partitions, node)
             } else {
                 balance_leaders(nodes, partitions, is_placed_by_operator)
             };
+            plan.moves.retain(|change| !observed.is_harmful(change));
             if plan.moves.is_empty() {
                 self.drift.forget(cause);
                 continue;
@@ -430,9 +451,13 @@ impl Controller {
         let next = state.events.update(now, &image, &config);
         let reminder = state.obstacle.map(|(_, logged_at)| logged_at.plus_ms(REMINDER_MS));
         let next = next.into_iter().chain(reminder).min();
+        if !std::mem::replace(&mut state.is_controller, true) {
+            state.adopt_excluded(&image);
+        }
         if !quorum.is_leader || image.format_version() < BALANCE_FORMAT {
             state.events.forget_old(now);
-            *state = State { events: std::mem::take(&mut state.events), ..State::default() };
+            let State { events, excluded, .. } = std::mem::take(&mut *state);
+            *state = State { events, excluded, ..State::default() };
             self.balance.started.lock().clear();
             self.balance.disks.forget();
             self.balance.has_changes.store(true, Ordering::Release);
@@ -443,8 +468,9 @@ impl Controller {
             return again;
         }
         state.exclude(self.balance.taken_over(&image));
-        if let Some(command) = set_joining(&image, &state.events.joining_nodes()) {
-            self.propose_joining_list(quorum.term, command);
+        let joining = set_joining(&image, &state.events.joining_nodes());
+        if let Some(command) = joining.or_else(|| set_cancelled(&image, &state.excluded)) {
+            self.propose_list(quorum.term, command);
             return again;
         }
         if !config.is_enabled {
@@ -506,13 +532,13 @@ impl Controller {
         again
     }
 
-    /// Proposes a new value for `cluster.nodes.joining`.
-    fn propose_joining_list(self: &Arc<Self>, term: Term, list: SetConfig) {
+    /// Proposes a new list of joining nodes or cancelled moves.
+    fn propose_list(self: &Arc<Self>, term: Term, list: SetConfig) {
         self.balance.is_proposing.store(true, Ordering::Release);
         let controller = Arc::clone(self);
         let done = move |outcome: Result<_, ProposeError>| {
             if let Err(error) = outcome {
-                tracing::debug!("Cannot update cluster.nodes.joining; will retry: {error}");
+                tracing::debug!("Cannot store the state of balancing; will retry: {error}");
             }
             controller.balance.has_changes.store(true, Ordering::Release);
             controller.balance.is_proposing.store(false, Ordering::Release);
