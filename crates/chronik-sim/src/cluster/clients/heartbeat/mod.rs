@@ -248,7 +248,9 @@ impl HeartbeatMember {
         let (group, member) = (self.protocol.group(), self.id());
         (self.epoch, self.is_heartbeat_due) = (heartbeat.epoch, false);
         // A streams group repeats a missed revocation only in its second response, and the rebalance timeout runs meanwhile.
-        let may_lack_revocation = self.has_missed_response && heartbeat.assigned.is_none();
+        let may_lack_revocation = matches!(self.protocol, Protocol::Streams)
+            && self.has_missed_response
+            && heartbeat.assigned.is_none();
         let mut until_ms = sent_ms + if may_lack_revocation { 0 } else { OWNERSHIP_MS };
         if let Some(assigned) = &heartbeat.assigned {
             context.trace.record(format_args!(
