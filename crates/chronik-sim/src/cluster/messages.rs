@@ -233,6 +233,8 @@ impl World {
                 Some((_, None)) | None => None,
             })
         {
+            let len_bytes = response.iter().flatten().map(|it| it.frame.len()).sum();
+            let sent_ms = sent_ms.max(self.network.dropped_until_ms(to, from, port, len_bytes));
             let at_ms = self.network.arrival_ms(&mut self.rng, sent_ms, Endpoint::Node(to), from);
             let Some(stream) = self.network.streams.get_mut(&id) else { return };
             let at_ms = at_ms.max(stream.down_at_ms);

@@ -82,6 +82,8 @@ pub(super) struct Network {
     blocked_until_ms: Vec<Vec<u64>>,
     /// The time until which a node cannot reach a port of another one.
     closed_until_ms: BTreeMap<(Endpoint, usize, Port), u64>,
+    /// The time until which large responses from a node's Kafka port do not reach another node.
+    small_until_ms: BTreeMap<(usize, Endpoint), u64>,
     /// The extra delay from one node to another, and when it ends.
     delays: BTreeMap<(Endpoint, Endpoint), (u64, u64)>,
     /// How long a node's name lookups take, and until when.
@@ -100,6 +102,9 @@ pub(super) struct Network {
 /// The end time of a network partition that only [`Network::heal`] ends.
 pub(super) const FOREVER_MS: u64 = u64::MAX / 2;
 
+/// The largest response that passes a path with a wrong MTU. It is scaled down, as the records are.
+const SMALL_BYTES_MAX: usize = 100;
+
 impl Network {
     pub(super) fn new(plan: NetworkPlan, node_count: usize, client_count: usize) -> Self {
         let end_count = node_count + client_count;
@@ -109,6 +114,7 @@ impl Network {
             node_count,
             blocked_until_ms: vec![vec![0; end_count]; end_count],
             closed_until_ms: BTreeMap::new(),
+            small_until_ms: BTreeMap::new(),
             delays: BTreeMap::new(),
             slow_lookups: (0, 0),
             streams: BTreeMap::new(),
@@ -149,6 +155,17 @@ impl Network {
         self.closed_until_ms.get(&(from, to, port)).copied().unwrap_or(0)
     }
 
+    /// Drops the large packets from one node's Kafka port to another node, until the given time.
+    pub(super) fn drop_large(&mut self, from: usize, to: usize, until_ms: u64) {
+        self.small_until_ms.insert((from, Endpoint::Node(to)), until_ms);
+    }
+
+    /// The time until which a response of this size cannot pass.
+    pub(super) fn dropped_until_ms(&self, from: usize, to: Endpoint, port: Port, len_bytes: usize) -> u64 {
+        let is_large = port == Port::Kafka && SMALL_BYTES_MAX < len_bytes;
+        self.small_until_ms.get(&(from, to)).copied().filter(|_| is_large).unwrap_or(0)
+    }
+
     /// Delays the traffic between two nodes in both directions, until the given time.
     pub(super) fn delay(&mut self, one: usize, other: usize, delay_ms: u64, until_ms: u64) {
         for (from, to) in [(one, other), (other, one)] {
@@ -168,6 +185,7 @@ impl Network {
     pub(super) fn heal(&mut self) {
         self.blocked_until_ms.iter_mut().for_each(|row| row.fill(0));
         self.closed_until_ms.clear();
+        self.small_until_ms.clear();
         self.end_delays();
         (self.slow_lookups, self.is_faulty) = ((0, 0), false);
     }

@@ -20,12 +20,13 @@ pub(super) const TOPIC: &str = "kept";
 /// Writes to one partition, and records the send time of each acknowledged record.
 pub(super) struct Probe {
     pub(super) index: PartitionIndex,
+    pub(super) timeout_ms: i32,
     pub(super) acknowledged_ms: Arc<Mutex<Vec<u64>>>,
 }
 
 impl Probe {
     pub(super) fn new(index: PartitionIndex) -> Self {
-        Self { index, acknowledged_ms: Arc::default() }
+        Self { index, timeout_ms: 1_000, acknowledged_ms: Arc::default() }
     }
 
     /// A request with one record.
@@ -48,7 +49,12 @@ impl Probe {
         let partition_data = vec![PartitionProduceData { index: self.index.get(), records }];
         let topic =
             TopicProduceData { name: TOPIC.to_owned(), partition_data, ..TopicProduceData::default() };
-        ProduceRequest { acks, timeout_ms: 1_000, topic_data: vec![topic], ..ProduceRequest::default() }
+        ProduceRequest {
+            acks,
+            timeout_ms: self.timeout_ms,
+            topic_data: vec![topic],
+            ..ProduceRequest::default()
+        }
     }
 
     /// Sends a record to each node that considers itself the leader.

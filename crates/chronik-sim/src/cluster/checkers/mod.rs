@@ -187,7 +187,7 @@ pub enum Rule {
     ///
     /// It needs a rebuild only if its mode has changed, or if a restore may have lost records that it has read.
     TableProgress,
-    /// LEAD-3, LEAD-4: writes resume while a partial failure lasts, few nodes are degraded, and standings end.
+    /// LEAD-3 to LEAD-5: writes resume while a partial failure lasts, few nodes are degraded, and standings end.
     Leadership,
     /// C11: the cluster recovers soon after the faults end.
     ///

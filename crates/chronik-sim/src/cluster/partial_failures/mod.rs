@@ -45,6 +45,12 @@ pub(super) enum Failure {
     DeadPath,
     /// The other nodes cannot reach its Kafka port.
     DeadKafkaPort,
+    /// It cannot reach the Kafka ports of the other nodes.
+    NoOutgoing,
+    /// Large responses from its Kafka port do not reach the other nodes.
+    LargeSent,
+    /// Large responses from the other nodes' Kafka ports do not reach it.
+    LargeReceived,
     /// It and this many next nodes have no Raft connection to the others.
     DeadRaftPorts(usize),
     /// No nodes have a Raft connection.
@@ -96,6 +102,9 @@ impl World {
             Failure::SlowNetwork,
             Failure::DeadPath,
             Failure::DeadKafkaPort,
+            Failure::NoOutgoing,
+            Failure::LargeSent,
+            Failure::LargeReceived,
             Failure::DeadRaftPorts(0),
             Failure::DeadRaftPorts(rng.index(self.plan.node_count.div_ceil(2))),
             Failure::NoQuorum,
@@ -132,6 +141,9 @@ impl World {
                 Failure::SlowNetwork => self.network.delay(one, other, DELAY_MS, until_ms),
                 Failure::DeadPath if other == (one + 1) % count => self.cut(ends[0], ends[1], until_ms),
                 Failure::DeadKafkaPort => self.network.close_port(other, one, Port::Kafka, until_ms),
+                Failure::NoOutgoing => self.network.close_port(one, other, Port::Kafka, until_ms),
+                Failure::LargeSent => self.network.drop_large(one, other, until_ms),
+                Failure::LargeReceived => self.network.drop_large(other, one, until_ms),
                 Failure::DeadRaftPorts(_) if is_inside => {}
                 Failure::DeadRaftPorts(_) | Failure::NoQuorum => {
                     self.network.close_port(one, other, Port::Raft, until_ms);

@@ -1,11 +1,15 @@
-//! Checks that writes resume while a partial failure lasts, and that the standings that it causes end (LEAD-3, LEAD-4).
+//! Checks that writes resume while a partial failure lasts, and that the standings that it causes end (LEAD-3 to LEAD-5).
 
 use chronik_metadata::{MetadataImage, MetadataLog as _, Standing};
+use chronik_protocol::messages::AlterPartitionReassignmentsRequest;
+use chronik_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use chronik_types::{NodeId, PartitionIndex};
 
 use super::{DELAY_MS, Failure, LOOKUP_MS};
 use crate::cluster::checkers::Rule;
-use crate::cluster::effects::position;
+use crate::cluster::effects::{node_id, position};
 use crate::cluster::probe::{Probe, TOPIC};
 use crate::cluster::world::World;
 
@@ -31,6 +35,10 @@ impl World {
             world.leader()?.broker.controller.preferences().settling.keys().next().map(ToString::to_string)
         });
         let (failure, node) = self.draw_failure();
+        let can_only_lead = matches!(failure, Failure::NoOutgoing | Failure::LargeReceived);
+        if can_only_lead && self.plan.admin.reassigns {
+            self.drop_spare_replicas(node);
+        }
         let Some(before) = self.newest_image().filter(|_| node < self.plan.bootstrap_count) else {
             return true;
         };
@@ -58,7 +66,11 @@ impl World {
             if failure == Failure::NoQuorum && now.replicas.iter().any(has_missed_election) {
                 return false;
             }
-            is_unchanged && then.isr.len() == then.replicas.len() && (is_everywhere || has_spare)
+            // LEAD-5: it works as it is, so nothing may move it away.
+            let is_unaffected = can_only_lead && then.leader == Some(node_id(node));
+            is_unchanged
+                && then.isr.len() == then.replicas.len()
+                && (is_everywhere || has_spare || is_unaffected)
         };
         let is_slow = matches!(failure, Failure::SlowProcess | Failure::SlowNetwork);
         // After a handover, a follower opens two connections in turn.
@@ -81,6 +93,28 @@ impl World {
             self.network.end_delays();
         }
         self.checkers.is_ok()
+    }
+
+    /// Reassigns a partition that `node` leads to as few replicas as its writes need.
+    fn drop_spare_replicas(&mut self, node: usize) {
+        let (image, id) = (self.newest_image(), node_id(node));
+        let mut all = image.iter().filter_map(|it| it.topic(TOPIC)).flat_map(|topic| topic.partitions());
+        let Some((index, state)) = all.find(|(_, it)| it.leader == Some(id) && it.moving.is_none()) else {
+            return;
+        };
+        let followers = state.replicas.iter().copied().filter(|other| *other != id);
+        let target: Vec<_> =
+            [id].into_iter().chain(followers).take(self.plan.min_insync.unsigned_abs().into()).collect();
+        self.reassign(index, &target);
+        self.run_until(self.now_ms + ONSET_MS);
+    }
+
+    pub(super) fn reassign(&mut self, index: PartitionIndex, target: &[NodeId]) {
+        let replicas = Some(target.iter().map(|node| node.get()).collect());
+        let partitions = vec![ReassignablePartition { partition_index: index.get(), replicas }];
+        let topics = vec![ReassignableTopic { name: TOPIC.to_owned(), partitions }];
+        let request = AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics, ..Default::default() };
+        self.submit(self.leader().map(|it| it.incarnation.node), 0, &request);
     }
 
     /// Writes until all selected partitions acknowledge steadily, and returns when that began. Otherwise returns the

@@ -2,21 +2,25 @@
 
 use chronik_disk::Crash;
 use chronik_metadata::Standing;
-use chronik_protocol::messages::AlterPartitionReassignmentsRequest;
-use chronik_protocol::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
-use chronik_types::NodeId;
+use chronik_types::{NodeId, PartitionIndex};
 
 use super::*;
 use crate::cluster::convergence::SET_UP_MS_MAX;
 use crate::cluster::effects::position;
 use crate::cluster::failover::quiet;
-use crate::cluster::probe::TOPIC;
+use crate::cluster::probe::{Probe, TOPIC};
 
 /// By this time, the voters are chosen and all paths are measured.
 const SETTLED_MS: u64 = 15_000;
 const FAILURE_MS: u64 = 40_000;
+const NODE_FAILURES: [Failure; 6] = [
+    Failure::SlowProcess,
+    Failure::SlowNetwork,
+    Failure::DeadKafkaPort,
+    Failure::NoOutgoing,
+    Failure::LargeSent,
+    Failure::LargeReceived,
+];
 
 pub(in crate::cluster) fn settled(plan: Plan) -> World {
     let mut world = World::new(0, plan, Rng::new(0), None, false);
@@ -53,6 +57,23 @@ impl World {
         self.wait_for_writes(began_ms + FAILURE_MS, |_, _| true).expect("writes resume") - began_ms
     }
 
+    /// Writes to each partition every two seconds, and counts the writes that each has acknowledged in that time.
+    fn count_writes(&mut self, ms: u64) -> Vec<usize> {
+        let mut counts = vec![0; self.leaders().len()];
+        for _ in 0..ms / 2_000 {
+            let probe = |index| Probe { timeout_ms: 2_000, ..Probe::new(PartitionIndex(index)) };
+            let probes: Vec<_> = (0..).map(probe).take(counts.len()).collect();
+            for probe in &probes {
+                probe.send(self);
+            }
+            self.pass(2_000);
+            for (count, probe) in counts.iter_mut().zip(probes) {
+                *count += probe.acknowledged_ms.lock().len();
+            }
+        }
+        counts
+    }
+
     /// Sometimes writes, so that followers have something to lag behind.
     fn pass_with_writes(&mut self, ms: u64) {
         self.wait_for_writes(self.now_ms + ms, |_, _| false).ok();
@@ -70,7 +91,7 @@ fn writes_resume_within_5_s_of_the_failure_of_any_rack() {
 
 #[test]
 fn slow_or_unreachable_node_is_avoided_within_20_s_and_reinstated_after_its_failure() {
-    for failure in [Failure::SlowProcess, Failure::SlowNetwork, Failure::DeadKafkaPort] {
+    for failure in NODE_FAILURES {
         for distance in [0, 1] {
             let mut world = settled(quiet());
             let (node, leaders) = ((world.controller() + distance) % 3, world.leaders());
@@ -210,13 +231,63 @@ fn reassignment_to_a_degraded_node_completes() {
     let slow = (world.controller() + 1) % 3;
     world.outage_ms(Failure::SlowNetwork, slow);
     let target = vec![node_id((slow + 1) % 3), node_id(slow)];
-    let replicas = Some(target.iter().map(|node| node.get()).collect());
-    let partitions = vec![ReassignablePartition { partition_index: 0, replicas }];
-    let topics = vec![ReassignableTopic { name: TOPIC.to_owned(), partitions }];
-    let request = AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics, ..Default::default() };
-    world.submit(Some(world.controller()), 0, &request);
+    world.reassign(PartitionIndex(0), &target);
     world.pass(10_000);
     let image = world.newest_image().unwrap();
     let (_, state) = image.topic(TOPIC).unwrap().partitions().next().unwrap();
     assert_eq!((state.replicas.to_vec(), image.standing(node_id(slow))), (target, Standing::Degraded));
+}
+
+/// The failure outlasts a standing's period, so a reinstatement would show too. A handover may cost one write.
+#[test]
+fn lead_5_no_partition_takes_fewer_writes_than_without_automatic_demotion() {
+    for (replication_factor, min_insync) in [(2, 1), (2, 2), (3, 2)] {
+        for failure in NODE_FAILURES.into_iter().chain([Failure::DeadPath]) {
+            let [without, with] = ["false", "true"].map(|is_enabled| {
+                let mut world = settled(Plan { replication_factor, min_insync, ..quiet() });
+                world.set_preference("cluster.demote.enabled", Some(is_enabled.to_owned()));
+                world.begin_failure(failure, (world.controller() + 1) % 3, 2 * FAILURE_MS);
+                world.count_writes(2 * FAILURE_MS)
+            });
+            assert!(
+                without.iter().zip(&with).all(|(without, with)| *without <= with + 1),
+                "{failure:?}, {min_insync} of {replication_factor}: {with:?} instead of {without:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn lead_5_leader_does_not_hand_over_to_a_replica_that_it_could_not_follow() {
+    for (name, value) in [(NODES_DEMOTED_CONFIG, "1"), (LEADER_RACKS, "b,c")] {
+        let mut world = settled(Plan { replication_factor: 2, has_racks: true, ..quiet() });
+        let led = world.leaders().iter().position(|leader| *leader == 0).unwrap();
+        world.set_preference("cluster.demote.enabled", Some("false".to_owned()));
+        world.begin_failure(Failure::NoOutgoing, 0, FAILURE_MS);
+        world.pass(10_000);
+        world.set_preference(name, Some(value.to_owned()));
+        assert_eq!(world.count_writes(30_000)[led], 15, "{name}");
+        world.pass(SETTLED_MS);
+        assert_ne!(world.leaders()[led], 0, "{name}: the path works again");
+    }
+}
+
+#[test]
+fn degraded_node_stays_out_of_the_isr_while_another_replica_is_copied() {
+    for is_kept in [false, true] {
+        let mut world = settled(Plan { node_count: 4, bootstrap_count: 4, ..quiet() });
+        let state = |world: &World| {
+            let image = world.newest_image().unwrap();
+            image.topic(TOPIC).unwrap().partition(PartitionIndex(0)).unwrap().clone()
+        };
+        let [leader, other, slow] = state(&world).replicas[..] else { panic!("three replicas") };
+        let new = (0..4).map(node_id).find(|node| ![leader, other, slow].contains(node)).unwrap();
+        world.outage_ms(Failure::SlowNetwork, position(slow));
+        // The copy lasts.
+        world.network.close_port(position(new), position(leader), Port::Kafka, world.now_ms + FAILURE_MS);
+        world.reassign(PartitionIndex(0), &[leader, new, if is_kept { slow } else { other }]);
+        world.pass_with_writes(5_000);
+        let state = state(&world);
+        assert!(state.moving.is_some() && !state.isr.contains(&slow), "{state:?}");
+    }
 }
