@@ -127,7 +127,7 @@ serviceAccount:
   create: true
   # Defaults to the name of the StatefulSet, or to "default" if create is false.
   name: ""
-  # For a cloud identity, such as eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account.
+  # For a cloud identity: eks.amazonaws.com/role-arn, iam.gke.io/gcp-service-account or azure.workload.identity/client-id.
   annotations: {}
 
 # The node sizes its caches and buffers from the memory limit, which also covers its page cache.
@@ -139,9 +139,16 @@ resources:
 updateStrategy:
   type: RollingUpdate
 
+# An upgrade that restarts pods is refused while one is down. To allow an upgrade that repairs it, set this to the number
+# in the error. It applies to that revision only (docs/kubernetes.md#repair-a-pod-that-is-down).
+repairRevision: 0
+
 shutdown:
-  # How long a terminating node waits until every partition would stay available without it.
+  # How long a terminating node waits until the quorum and every partition would stay available without it. With 0, it
+  # never waits.
   waitSeconds: 60
+  # How long it waits for that while another pod is down: a week.
+  maxWaitSeconds: 604800
 
 podDisruptionBudget:
   enabled: true
@@ -169,8 +176,13 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 
-# If empty, pods are spread over zones and Kubernetes nodes where possible.
+openShift:
+  # On OpenShift, omit each id above that is 10001, so that OpenShift assigns it.
+  assignsIds: true
+
+# If empty, pods are spread over zones where possible.
 topologySpreadConstraints: []
+# Unless this has a podAntiAffinity, pods are spread over Kubernetes nodes where possible.
 affinity: {}
 nodeSelector: {}
 tolerations: []

@@ -25,6 +25,13 @@ def provisioning(**resources: object) -> str:
     return f"--set-json=provisioning={json.dumps(resources)}"
 
 
+def chart_of(commit: str, directory: Path) -> str:
+    """Unpack the chart of a release, and return its path."""
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit, "charts"])
+    subprocess.run(["tar", "-xC", directory], input=archive, check=True)
+    return str(directory / "charts/chronik")
+
+
 def expect_refusal(release: Release, values: str, remedy: str) -> None:
     result = release.api.run("helm", *release.upgrade_arguments(values))
     assert result.returncode != 0 and remedy in result.stderr, result
@@ -37,11 +44,9 @@ def logs_of(kubelet: Kubelet, job: str) -> str:
 def upgrade(kubelet: Kubelet) -> None:
     """0.3.0's chart and image are upgraded and rolled back under load."""
     api, release = kubelet.api, Release(kubelet)
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASE_3, "charts"])
-    subprocess.run(["tar", "-xC", api.directory], input=archive, check=True)
     kubelet.images["chronik:0.1.0"] = api.directory / "release-3"
     install_programs(Path(os.environ["CHRONIK_OLD_BINARY"]), api.directory / "release-3")
-    api.check("helm", "install", NAME, str(api.directory / "charts/chronik"), "--set", "persistence.size=1.5Gi")
+    api.check("helm", "install", NAME, chart_of(RELEASE_3, api.directory), "--set", "persistence.size=1.5Gi")
     cluster_id = release.await_nodes(3)
     release.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
     with load(BOOTSTRAP, release.client_settings()):

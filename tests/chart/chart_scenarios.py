@@ -12,6 +12,8 @@ from pathlib import Path
 
 import confluent_kafka.admin
 from chart_changes import change_security, platform, upgrade
+from chart_outages import pod_down, refused_upgrades
+from chart_placement import open_shift, spread
 from control_plane import CHART, CORE, NAMESPACE, ControlPlane
 from kubelet import NODE_ADDRESSES, Kubelet, http_get
 from pod_network import PodNetwork
@@ -149,6 +151,7 @@ def features(kubelet: Kubelet) -> None:
     expect("advertised nodes", sorted((node.id, node.host, node.port, node.rack) for node in nodes), expected)
     del admin
     scrape(release)
+    assert "node-3/metrics.txt" in release.chronik("support-bundle /tmp/bundle.tar.gz --timeout=60s")
 
     with load(outside, settings):
         synchronize(3)
@@ -246,8 +249,13 @@ def main() -> None:
     threading.excepthook = fail
     os.umask(0o022)
     network = PodNetwork(directory, NODE_ADDRESSES)
-    scenario = {it.__name__: it for it in (scaling, features, unauthenticated, securing, upgrade, platform)}[name]
-    scenario(Kubelet(ControlPlane(directory, logs), network, binary))
+    api = ControlPlane(directory, logs)
+    without_pods = {it.__name__: it for it in (spread, open_shift, refused_upgrades)}
+    with_pods = {it.__name__: it for it in (scaling, features, unauthenticated, securing, upgrade, platform, pod_down)}
+    if name in without_pods:
+        without_pods[name](api)
+    else:
+        with_pods[name](Kubelet(api, network, binary))
 
 
 if __name__ == "__main__":

@@ -72,6 +72,8 @@ class Container:
         network = f"--net=/run/netns/{pod['metadata']['uid']}"
         isolate = ["nsenter", network, "unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec"]
         with log.open("a") as output:
+            # As with a container runtime, the container's user may reopen its output.
+            os.chown(log, security["runAsUser"], -1)
             script = "\n".join(map(shlex.join, steps))
             self.process = subprocess.Popen([*isolate, script], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         process_logs.announce(log, self.process)

@@ -77,6 +77,10 @@ class ControlPlane:
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         self.request("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
 
+    def start_scheduler(self) -> None:
+        """For tests that do not bind the pods themselves."""
+        self._start("kube-scheduler", "--kubeconfig kubeconfig --leader-elect=false --secure-port 0")
+
     def _start(self, name: str, arguments: str) -> None:
         command = [str(installed(CACHE / "kubernetes/bin" / name, "kubernetes")), *arguments.split()]
         with (self.logs / f"{name}.log").open("w") as log:

@@ -68,6 +68,7 @@ def test_chart_passes_lint_and_has_the_version_of_the_server(tmp_path: Path) -> 
 def test_scaling_changes_neither_the_pods_nor_their_settings(tmp_path: Path) -> None:
     one, five = (render(tmp_path, "--set", f"{EVERYTHING},replicas={count}") for count in (1, 5))
     assert one["StatefulSet/chronik"]["spec"] | {"replicas": 5} == five["StatefulSet/chronik"]["spec"]
+    assert one["StatefulSet/chronik"]["metadata"] == five["StatefulSet/chronik"]["metadata"]
     assert one["ConfigMap/chronik"]["data"] | {"replicas": "5"} == five["ConfigMap/chronik"]["data"]
     pod = one["StatefulSet/chronik"]["spec"]["template"]["spec"]
     assert (pod["enableServiceLinks"], pod["automountServiceAccountToken"]) == (False, False)
@@ -240,7 +241,7 @@ def test_values_of_an_earlier_chart_still_render(tmp_path: Path) -> None:
     added = (
         "remoteStorage serviceAccount auth.transition provisioning service networkPolicy persistence.enabled "
         "updateStrategy extraInitContainers extraContainers commonLabels commonAnnotations schemaRegistry "
-        "singleSignOn audit auth.groupsClaim"
+        "singleSignOn audit auth.groupsClaim shutdown.maxWaitSeconds repairRevision openShift"
     )
     earlier = render(tmp_path, "--set", ",".join(f"{name}=null" for name in added.split()))
     assert earlier["StatefulSet/chronik"] == render(tmp_path)["StatefulSet/chronik"]
@@ -280,6 +281,55 @@ def test_platform_values_take_effect(tmp_path: Path) -> None:
     assert objects["Service/chronik"]["metadata"]["annotations"] == {"owner": "me"}
     rules = {rule["ports"][0]["port"]: rule.get("from") for rule in kinds["NetworkPolicy"]["spec"]["ingress"][1:]}
     assert rules == {9092: [{"ipBlock": {"cidr": "10.0.0.0/8"}}], 9644: None, 8081: None, 9094: None}
+
+
+def pod_of(directory: Path, *options: str) -> Object:
+    return dict(render(directory, *options)["StatefulSet/chronik"]["spec"]["template"])
+
+
+def test_own_affinity_keeps_the_spread_unless_it_replaces_it(tmp_path: Path) -> None:
+    default = pod_of(tmp_path)["spec"]["affinity"]
+    for kind, expected in [("nodeAffinity", default), ("podAntiAffinity", {})]:
+        affinity: Object = {kind: {}}
+        assert (
+            pod_of(tmp_path, f"--set-json=affinity={json.dumps(affinity)}")["spec"]["affinity"] == affinity | expected
+        )
+
+
+def test_open_shift_assigns_the_ids_that_the_user_has_not_chosen(tmp_path: Path) -> None:
+    def ids(values: str) -> list[list[int | None]]:
+        options = ["--api-versions=security.openshift.io/v1", "--set", f"provisioning.topics[0].name=a,{values}"]
+        specs = [found.get("spec", {}) for found in render(tmp_path, *options).values()]
+        contexts = [spec["template"]["spec"]["securityContext"] for spec in specs if "template" in spec]
+        assert all(context["runAsNonRoot"] for context in contexts)
+        return [[context.get(name) for name in ("runAsUser", "runAsGroup", "fsGroup")] for context in contexts]
+
+    assert ids("replicas=3") == 3 * [[None, None, None]]
+    assert ids("podSecurityContext.fsGroup=7") == 3 * [[None, None, 7]]
+    assert ids("openShift.assignsIds=false") == 3 * [[10001, 10001, 10001]]
+
+
+def test_azure_identity_labels_the_pods(tmp_path: Path) -> None:
+    annotations = json.dumps({"azure.workload.identity/client-id": "a"})
+    labels = pod_of(tmp_path, f"--set-json=serviceAccount.annotations={annotations}")["metadata"]["labels"]
+    assert labels == pod_of(tmp_path)["metadata"]["labels"] | {"azure.workload.identity/use": "true"}
+
+
+@pytest.mark.parametrize(
+    ("values", "arguments", "grace_s"),
+    [
+        ("replicas=3", ["60", "604800"], 604830),
+        ("shutdown.maxWaitSeconds=0", ["60", "60"], 90),
+        ("shutdown.waitSeconds=0", None, 30),
+    ],
+)
+def test_grace_period_covers_the_wait(tmp_path: Path, values: str, arguments: list[str] | None, grace_s: int) -> None:
+    pod = pod_of(tmp_path, "--set", values)["spec"]
+    hooks = pod["containers"][0].get("lifecycle")
+    assert (hooks and hooks["preStop"]["exec"]["command"][2:], pod["terminationGracePeriodSeconds"]) == (
+        arguments,
+        grace_s,
+    )
 
 
 def test_declared_resources_keep_their_values_and_restart_no_pod(tmp_path: Path) -> None:

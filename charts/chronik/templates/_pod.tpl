@@ -1,10 +1,23 @@
 {{/* The parts that the nodes and the hooks share. */}}
 
+{{/* OpenShift assigns the ids, and refuses the image's. A release whose pods it has admitted with them keeps them. */}}
+{{- define "chronik.podSecurityContext" -}}
+{{- $context := deepCopy (.Values.podSecurityContext | default dict) -}}
+{{- if and (.Capabilities.APIVersions.Has "security.openshift.io/v1") (ne (toJson (.Values.openShift).assignsIds) "false") -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "chronik.name" .) -}}
+{{- $isAdmitted := and (dig "status" "replicas" 0 $live) (dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $live) -}}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if and (not $isAdmitted) (eq (int (get $context .)) 10001) }}{{ $_ := unset $context . }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $context -}}
+{{- end -}}
+
 {{- define "chronik.podSettings" -}}
 automountServiceAccountToken: false
 # A Service named chronik or kafka would add variables that look like settings.
 enableServiceLinks: false
-securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+securityContext: {{- include "chronik.podSecurityContext" . | nindent 2 }}
 {{- range list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- if get $.Values . }}
 {{ . }}: {{ get $.Values . | toJson }}

@@ -23,3 +23,10 @@
 {{- fail "the values of remoteStorage need a bucket; set remoteStorage.url" }}
 {{- end }}
 {{- end -}}
+
+{{/* Azure gives the token of a workload identity only to pods with this label. */}}
+{{- define "chronik.identityLabels" -}}
+{{- if hasKey ((.Values.serviceAccount).annotations | default dict) "azure.workload.identity/client-id" -}}
+azure.workload.identity/use: "true"
+{{- end -}}
+{{- end -}}

@@ -1,39 +1,35 @@
 {{- /* Nothing in the pod template may depend on `replicas`: scaling must not restart pods. */}}
-apiVersion: apps/v1
-kind: StatefulSet
-{{ include "chronik.metadata" (dict "root" $) }}
-spec:
-  replicas: {{ int .Values.replicas }}
-  serviceName: {{ include "chronik.name" . }}-headless
-  # A node becomes ready only once a majority runs.
-  podManagementPolicy: Parallel
-  updateStrategy: {{ .Values.updateStrategy | default (dict "type" "RollingUpdate") | toJson }}
-  selector:
-    matchLabels: {{- include "chronik.selector" . | nindent 6 }}
-  template:
+{{- define "chronik.podTemplate" }}
     metadata:
-      labels: {{- merge (include "chronik.selector" . | fromYaml) .Values.podLabels (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
+      labels: {{- merge (include "chronik.selector" . | fromYaml) .Values.podLabels (.Values.commonLabels | default dict) (include "chronik.identityLabels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
         checksum/config: {{ print (include "chronik.config" .) (include "chronik.scripts" .) | sha256sum | quote }}
         {{- with merge (dict) (.Values.podAnnotations | default dict) (.Values.commonAnnotations | default dict) }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ include "chronik.serviceAccount" . | quote }}
       {{- include "chronik.podSettings" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ add .Values.shutdown.waitSeconds 30 }}
-      {{- with .Values.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      terminationGracePeriodSeconds: {{ add (include "chronik.maxWaitSeconds" .) 30 }}
+      {{- /* Not a second spread constraint: the scheduler ignores all soft ones on a machine that lacks one of their keys. */}}
+      affinity:
+        {{- with .Values.affinity }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if not (hasKey (.Values.affinity | default dict) "podAntiAffinity") }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "chronik.selector" . | nindent 20 }}
+        {{- end }}
       topologySpreadConstraints:
         {{- with .Values.topologySpreadConstraints }}
         {{- toYaml . | nindent 8 }}
         {{- else }}
-        {{- range list .Values.rack.nodeLabel "kubernetes.io/hostname" | uniq }}
-        - topologyKey: {{ quote . }}
+        - topologyKey: {{ quote .Values.rack.nodeLabel }}
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- include "chronik.selector" $ | nindent 14 }}
-        {{- end }}
         {{- end }}
       {{- if or .Values.rack.enabled .Values.extraInitContainers }}
       initContainers:
@@ -113,11 +109,13 @@ spec:
             httpGet: {path: /health/live, port: http}
             periodSeconds: 10
             timeoutSeconds: 15
+            # A node that hangs does not wait for other pods.
+            terminationGracePeriodSeconds: 30
           {{- with .Values.shutdown.waitSeconds }}
           lifecycle:
             preStop:
               exec:
-                command: [bash, /etc/chronik/chart/pre-stop.sh, {{ int . | quote }}]
+                command: [bash, /etc/chronik/chart/pre-stop.sh, {{ int . | quote }}, {{ include "chronik.maxWaitSeconds" $ | quote }}]
           {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
@@ -145,6 +143,20 @@ spec:
           secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+{{- end -}}
+
+apiVersion: apps/v1
+kind: StatefulSet
+{{ include "chronik.metadata" (dict "root" $ "annotations" (dict "checksum/pods" (include "chronik.podsChecksum" .))) }}
+spec:
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ include "chronik.name" . }}-headless
+  # A node becomes ready only once a majority runs.
+  podManagementPolicy: Parallel
+  updateStrategy: {{ include "chronik.updateStrategy" . }}
+  selector:
+    matchLabels: {{- include "chronik.selector" . | nindent 6 }}
+  template: {{- include "chronik.podTemplate" . }}
   {{- if include "chronik.isPersistent" . }}
   {{- /* This is immutable, so it has no labels that an upgrade could change. */}}
   volumeClaimTemplates:

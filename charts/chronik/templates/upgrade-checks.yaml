@@ -59,4 +59,13 @@
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{- /* A rolling update ignores lower pods and the disruption budget. Fewer than three nodes cannot spare one anyway. */}}
+{{- $isRolling := eq (include "chronik.updateStrategy" . | fromJson).type "RollingUpdate" }}
+{{- $restarts := and $isRolling (ne (dig "metadata" "annotations" "checksum/pods" "" $live) (include "chronik.podsChecksum" .)) }}
+{{- if and $restarts (ge (int $live.spec.replicas) 3) (ne (int .Values.repairRevision) .Release.Revision) }}
+{{- with include "chronik.blockingPods" (dict "root" . "live" $live) }}
+{{- fail (printf "this upgrade would stop a ready pod while these pods are not ready: %s. That could remove the quorum, so wait until they are ready. If this upgrade repairs them, add --set repairRevision=%d, and then run: kubectl --namespace %s delete pod %s" . $.Release.Revision $namespace .) }}
+{{- end }}
+{{- end }}
 {{- end }}
