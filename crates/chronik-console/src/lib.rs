@@ -85,6 +85,11 @@ pub trait ConsoleHost: Send + Sync {
         None
     }
 
+    /// Returns the node's recent events and progress messages, in the order of its log.
+    fn log(&self) -> Vec<Event> {
+        Vec::new()
+    }
+
     /// Returns the node's client connections. `None` for a standalone console.
     fn clients(&self) -> Option<Vec<ClientConnection>> {
         None

@@ -37,13 +37,19 @@ pub(crate) struct Reports<'a> {
 
 impl Reports<'_> {
     /// Returns events. `own` selects only this node's events, oldest first. `about` selects those that mention a name.
-    /// `summary` leaves out the details.
+    /// `summary` leaves out the details. `log` returns this node's log instead, if the user may see all events.
     pub(crate) fn events(&self, query: &Query) -> Result<ConsoleResponse, String> {
         let own_limit = match query.number("limit") {
             Ok(limit) => limit.unwrap_or(usize::MAX),
             Err(reason) => return Ok(ConsoleResponse::error(400, &reason)),
         };
         let limited = self.restricted_user(Operations::may_describe_events);
+        if limited.is_none() && query.get("log").is_some() {
+            return Ok(ConsoleResponse::json(&Events {
+                events: self.node.host().log(),
+                missing: Vec::new(),
+            }));
+        }
         let view = limited.map(|(_, collector)| collector.view(Interest::Nodes)).transpose()?;
         let (is_own, about) = (query.get("own").is_some(), query.get("about"));
         let is_summary = query.get("summary").is_some();

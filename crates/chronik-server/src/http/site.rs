@@ -343,6 +343,10 @@ impl ConsoleHost for NodeEnvironment {
         Some(logging::recent_events().of_node(self.node))
     }
 
+    fn log(&self) -> Vec<Event> {
+        logging::recent_events().log_of_node(self.node)
+    }
+
     fn clients(&self) -> Option<Vec<ClientConnection>> {
         let connected = |connection: Arc<Connection>| {
             let ClientInfo { client_id, software, version } =

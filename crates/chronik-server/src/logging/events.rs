@@ -1,4 +1,5 @@
 //! The node's event list: recent log events that matter to the cluster, for the console and `chronik events`.
+//! A second list, for the support bundle, also has the progress messages, such as the warnings of the start.
 //!
 //! Events are classified by name and fields ([`chronik_types::log_event`]), never by message text or module path.
 
@@ -16,8 +17,10 @@ use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// The capacity of the list, which then typically takes 400 kB, and at most about 6 MB.
+/// The capacity of each list, which then typically takes 400 kB, and at most about 6 MB.
 const EVENTS_MAX: usize = 2_000;
+/// The number of messages from the start that the log never evicts.
+const STARTUP_LINES: usize = 100;
 /// The maximum length of an event's text, of its reason, and of the name of its group or topic.
 const TEXT_BYTES_MAX: usize = 1_000;
 
@@ -25,6 +28,8 @@ const TEXT_BYTES_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub struct RecentEvents {
     buffer: Mutex<Buffer>,
+    /// The events and the progress messages.
+    log: Mutex<Buffer>,
 }
 
 #[derive(Debug, Default)]
@@ -37,17 +42,27 @@ struct Buffer {
 impl RecentEvents {
     /// Returns the events, oldest first, labelled with the id of this node.
     pub fn of_node(&self, node: i32) -> Vec<Event> {
-        self.buffer.lock().events.iter().map(|event| Event { node, ..event.clone() }).collect()
+        self.buffer.lock().of_node(node)
     }
 
-    fn add(&self, event: Event) {
-        let mut buffer = self.buffer.lock();
-        buffer.count += 1;
-        let number = buffer.count;
-        if buffer.events.len() == EVENTS_MAX {
-            buffer.events.pop_front();
+    /// Like [`Self::of_node`], with the progress messages.
+    pub fn log_of_node(&self, node: i32) -> Vec<Event> {
+        self.log.lock().of_node(node)
+    }
+}
+
+impl Buffer {
+    fn of_node(&self, node: i32) -> Vec<Event> {
+        self.events.iter().map(|event| Event { node, ..event.clone() }).collect()
+    }
+
+    /// Adds an event. If the list is full, it evicts the oldest one after the first `kept_count`.
+    fn add(&mut self, event: Event, kept_count: usize) {
+        self.count += 1;
+        if self.events.len() == EVENTS_MAX {
+            self.events.remove(kept_count);
         }
-        buffer.events.push_back(Event { number, ..event });
+        self.events.push_back(Event { number: self.count, ..event });
     }
 }
 
@@ -65,12 +80,17 @@ impl<S: Subscriber> Layer<S> for EventRecorder {
         // The audit loggers below `audit::` report topic and config changes. Plain `audit` reports authentication,
         // users and ACLs, which the list must not show.
         let is_listed = target.starts_with("chronik_") || target.starts_with("audit::");
-        if *metadata.level() > Level::INFO || !is_listed || metadata.name() == PROGRESS {
+        if *metadata.level() > Level::INFO || !is_listed {
             return;
         }
         let is_rebalance = metadata.name() == REBALANCE_STARTED;
         let mut fields = Fields { is_rebalance, ..Fields::default() };
         event.record(&mut fields);
+        let is_progress = metadata.name() == PROGRESS;
+        if is_progress {
+            // A field of the ready message has the key of the console.
+            fields.others.clear();
+        }
         let reason = fields.full_reason();
         let text = match (&reason, fields.others.as_slice()) {
             // `preparing to rebalance: member a-1 joined`
@@ -79,7 +99,7 @@ impl<S: Subscriber> Layer<S> for EventRecorder {
             // `group is stable (generation 4, members 2)`
             (None, others) => format!("{} ({})", fields.message, others.join(", ")),
         };
-        self.events.add(Event {
+        let event = Event {
             time: iso_time(self.clock.now().wall).unwrap_or_default(),
             node: 0,
             number: 0,
@@ -91,7 +111,11 @@ impl<S: Subscriber> Layer<S> for EventRecorder {
             cause: fields.cause,
             reason: reason.filter(|_| is_rebalance).map(truncated),
             is_detail: metadata.name() == DETAIL_EVENT,
-        });
+        };
+        if !is_progress {
+            self.events.buffer.lock().add(event.clone(), 0);
+        }
+        self.events.log.lock().add(event, STARTUP_LINES);
     }
 }
 
@@ -184,6 +208,21 @@ mod tests {
         );
         let last = events.last().unwrap();
         assert!(last.text.starts_with("the last ö") && last.text.len() <= TEXT_BYTES_MAX, "{last:?}");
+    }
+
+    #[test]
+    fn full_log_keeps_the_start_and_has_no_fields_of_progress_messages() {
+        let events = Arc::new(RecentEvents::default());
+        let recorder = EventRecorder { clock: Clock::start(), events: Arc::clone(&events) };
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(recorder), || {
+            tracing::info!(name: PROGRESS, console = "?key=secret", "Ready");
+            for number in 0..EVENTS_MAX {
+                tracing::info!("event {number}");
+            }
+        });
+        let log = events.log_of_node(7);
+        assert_eq!((log.len(), log[0].text.as_str()), (EVENTS_MAX, "Ready"));
+        assert_eq!(log[STARTUP_LINES].number - log[STARTUP_LINES - 1].number, 2);
     }
 
     #[test]
