@@ -12,6 +12,7 @@ use crate::error::CliError;
 use crate::local_node::LocalNode;
 use crate::profiles::{Profile, Profiles};
 use crate::registry::ExternalRegistry;
+use crate::text_file;
 
 /// The variable that holds the bootstrap addresses.
 pub(crate) const BOOTSTRAP_VARIABLE: &str = "CHRONIK_BOOTSTRAP";
@@ -23,6 +24,8 @@ pub(crate) const COMMAND_CONFIG_VARIABLE: &str = "CHRONIK_COMMAND_CONFIG";
 pub(crate) const REGISTRY_VARIABLE: &str = "CHRONIK_SCHEMA_REGISTRY_URL";
 /// The variable that holds the bearer token for the nodes' HTTP ports. Nodes read the same variable.
 const TOKEN_VARIABLE: &str = "CHRONIK_METRICS_TOKEN";
+/// The variable that names a file with that token instead.
+const TOKEN_FILE_VARIABLE: &str = "CHRONIK_METRICS_TOKEN_FILE";
 /// The variable that holds the Kafka port of a local node.
 const PORT_VARIABLE: &str = "CHRONIK_KAFKA_PORT";
 /// The profile used if none is specified.
@@ -65,6 +68,13 @@ pub(crate) struct Target {
 
 fn variable<'a>(variables: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
     variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
+/// An unreadable file is no error, because most commands need no token. The others report that they lack it.
+fn http_token(variables: &BTreeMap<String, String>) -> Option<String> {
+    let read = || text_file::read(variable(variables, TOKEN_FILE_VARIABLE)?.as_ref()).ok();
+    let token = variable(variables, TOKEN_VARIABLE).map(str::to_owned).or_else(read)?;
+    Some(token.trim().to_owned())
 }
 
 fn addresses(text: &str, origin: &str) -> Result<Vec<Address>, CliError> {
@@ -200,8 +210,7 @@ impl Target {
             }
             None => {}
         }
-        self.bootstrap.security =
-            Arc::new(config.security.with_http_token(variable(variables, TOKEN_VARIABLE)));
+        self.bootstrap.security = Arc::new(config.security.with_http_token(http_token(variables).as_deref()));
         self.defaults = config.defaults;
         self.protocol = config.protocol;
         Ok(self)
