@@ -151,7 +151,10 @@ def features(kubelet: Kubelet) -> None:
     expect("advertised nodes", sorted((node.id, node.host, node.port, node.rack) for node in nodes), expected)
     del admin
     scrape(release)
-    assert "node-3/metrics.txt" in release.chronik("support-bundle /tmp/bundle.tar.gz --timeout=60s")
+    container = release.pod(0).container
+    assert container is not None
+    bundle = container.execute(["chronik", "support-bundle", "/tmp/bundle.tar.gz", "--timeout=60s"])
+    assert "\nnode-3/metrics.txt" in bundle.stdout and "\nnode-3/log.txt" in bundle.stdout, bundle
 
     with load(outside, settings):
         synchronize(3)

@@ -129,8 +129,8 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith(("chronik link", "chronik remote", "chronik topic undelete", "chronik upgrade")):
             # These need a source, a bucket or older data: see tests/link, tests/remote and tests/stored.
             continue
-        if line.startswith(("chronik console", "chronik dev")):
-            # These run until they are stopped: see test_cli_clusters.py and test_dev.py.
+        if line.startswith(("chronik console", "chronik dev", "chronik support-bundle")):
+            # These run until they are stopped, or need Chronik: see test_{cli_clusters,dev,support_bundle}.py.
             continue
         if "create refunds" in line:
             tool.run("topic", "delete", "refunds", "--yes")

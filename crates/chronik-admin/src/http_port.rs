@@ -197,7 +197,12 @@ pub(crate) fn fetch_from_others<T: DeserializeOwned>(
     Ok((documents, missing))
 }
 
-fn parse<T: DeserializeOwned>(node: i32, subject: &str, response: &HttpAnswer) -> Result<T, String> {
+/// Parses a report. `node` is its id or its address.
+pub(crate) fn parse<T: DeserializeOwned>(
+    node: impl std::fmt::Display,
+    subject: &str,
+    response: &HttpAnswer,
+) -> Result<T, String> {
     let too_old = || format!("node {node} runs a version that cannot list its {subject}");
     match response.status {
         200 => serde_json::from_str(&response.body).map_err(|_| too_old()),

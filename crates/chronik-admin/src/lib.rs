@@ -13,6 +13,7 @@ mod configs;
 mod consumer;
 mod coordinators;
 mod counts;
+mod diagnostics;
 mod disks;
 mod doctor;
 mod error;
@@ -76,6 +77,7 @@ pub use configs::{
 };
 pub use consumer::{GroupMember, Heartbeat};
 pub use counts::{Boundaries, Count, RecordCounts};
+pub use diagnostics::{Inventory, NodePort, topic_overrides};
 pub use disks::{LogDirUsage, NodeDisks, disks, replica_bytes};
 pub use doctor::{CHECKS, DoctorReport, doctor};
 pub use error::{AdminError, reason};

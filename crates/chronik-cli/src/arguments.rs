@@ -11,8 +11,8 @@ use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, 
 
 use crate::commands::{
     acl, apply, clients, completions, config, console, consume, dev, doctor, events, group, leader, link,
-    log, moves, node, produce, profile, quota, remote, replay, schema, set_aside, status, table, topic,
-    transaction, upgrade, user,
+    log, moves, node, produce, profile, quota, remote, replay, schema, set_aside, status, support_bundle,
+    table, topic, transaction, upgrade, user,
 };
 use crate::kafka_flags;
 
@@ -167,6 +167,7 @@ pub(crate) enum Command {
     Security(SecurityCommand),
     Doctor(doctor::Arguments),
     Events(events::Arguments),
+    SupportBundle(support_bundle::Arguments),
     Clients(clients::Arguments),
     #[command(subcommand)]
     Log(log::Command),

@@ -58,6 +58,7 @@ pub(crate) mod replay;
 pub(crate) mod schema;
 pub(crate) mod set_aside;
 pub(crate) mod status;
+pub(crate) mod support_bundle;
 pub(crate) mod table;
 pub(crate) mod topic;
 pub(crate) mod topic_alter;
@@ -120,6 +121,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Replay(arguments) => replay::run(session, &arguments),
         Command::Schema(command) => schema::run(session, command),
         Command::SetAside(command) => set_aside::run(session, command),
+        Command::SupportBundle(arguments) => support_bundle::run(session, &arguments),
         Command::Upgrade(upgrade::Command::Finalize(arguments)) => upgrade::run(session, &arguments),
         Command::Version => {
             if session.is_json() {

@@ -10,7 +10,7 @@ mod table;
 mod units;
 
 use std::collections::BTreeSet;
-use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _};
+use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write};
 
 use chronik_admin::{Finding, Level, Subject};
 use serde::Serialize;
@@ -29,7 +29,7 @@ pub(crate) use units::{bytes, dash, ids, partitions};
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Output {
-    stdout: BufWriter<StdoutLock<'static>>,
+    stdout: BufWriter<Sink>,
     is_terminal: bool,
     has_color: bool,
     /// Whether the next write clears the screen first.
@@ -37,16 +37,52 @@ pub(crate) struct Output {
     has_frame: bool,
 }
 
+#[derive(Debug)]
+enum Sink {
+    Stdout(StdoutLock<'static>),
+    Memory(Vec<u8>),
+}
+
+impl Write for Sink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Stdout(stdout) => stdout.write(bytes),
+            Self::Memory(memory) => memory.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Stdout(stdout) => stdout.flush(),
+            Self::Memory(_) => Ok(()),
+        }
+    }
+}
+
 impl Output {
     /// Creates the output. If `has_color` is `None`, colors are used only on a terminal.
     pub(crate) fn new(has_color: Option<bool>) -> Self {
         let is_terminal = io::stdout().is_terminal();
         Self {
-            stdout: BufWriter::new(io::stdout().lock()),
+            stdout: BufWriter::new(Sink::Stdout(io::stdout().lock())),
             is_terminal,
             has_color: has_color.unwrap_or(is_terminal),
             begins_frame: false,
             has_frame: false,
+        }
+    }
+
+    /// Creates an output that keeps its data for [`Self::into_captured`].
+    pub(crate) fn captured() -> Self {
+        let stdout = BufWriter::new(Sink::Memory(Vec::new()));
+        Self { stdout, is_terminal: false, has_color: false, begins_frame: false, has_frame: false }
+    }
+
+    /// Returns the data of a [captured](Self::captured) output.
+    pub(crate) fn into_captured(self) -> Vec<u8> {
+        match self.stdout.into_inner() {
+            Ok(Sink::Memory(memory)) => memory,
+            Ok(Sink::Stdout(_)) | Err(_) => Vec::new(),
         }
     }
 
