@@ -79,7 +79,7 @@ settings! {
         /// Whether the cluster reassigns partitions automatically: to new nodes, away from lost or decommissioned
         /// nodes, and to more nodes if a partition has fewer replicas than intended. Turning it off does not cancel
         /// reassignments in progress.
-        "cluster.balance.enabled" cluster_balance_enabled: bool = "true" => Dynamic;
+        "cluster.balance.enabled" cluster_balance_enabled: bool = "true" => ClusterWide;
         /// Whether an unstable or degraded node hands over its leaderships by itself, and leaders stop waiting for a
         /// follower that has not fetched for 10 s. Otherwise such nodes are only reported.
         "cluster.demote.enabled" cluster_demote_enabled: bool = "true" => ClusterWide;
@@ -94,7 +94,7 @@ settings! {
         /// It takes effect only if every node sets it. Otherwise run `chronik upgrade finalize`.
         "upgrade.auto.finalize" upgrade_auto_finalize: bool = "false";
         /// How long a node may be offline before its replicas are reassigned to other nodes, in milliseconds.
-        "cluster.replace.after.ms" cluster_replace_after_ms: u64 = "900000" in 1_000..=LONG => Dynamic;
+        "cluster.replace.after.ms" cluster_replace_after_ms: u64 = "900000" in 1_000..=LONG => ClusterWide;
         /// The reassignment throttle: how much a node sends, and how much it receives, in bytes per second. A node with
         /// busy CPUs receives less. A throttle set by `kafka-reassign-partitions.sh` overrides it. Set the same value
         /// on all brokers.

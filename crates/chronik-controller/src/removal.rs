@@ -13,25 +13,38 @@ use chronik_types::{DiskId, ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
 use crate::api_error::ApiError;
+use crate::configs::BALANCE_ENABLED;
 use crate::topics::{INTERNAL_TOPICS, is_internal_topic};
 
 /// The maximum number of topics listed in one blocker message.
 const LISTED_TOPICS_MAX: usize = 5;
-/// The config that enables automatic reassignments.
-const BALANCE_ENABLED: &str = "cluster.balance.enabled";
+/// The runbook for a node that will not return.
+const RUNBOOK: &str = "docs/recovery.md#replace-a-dead-node";
 
-/// Validates a new list of nodes to decommission. The error lists every blocker.
-pub(crate) fn check_leaving(image: &MetadataImage, value: &str) -> Result<(), ApiError> {
+/// Validates a new list of nodes to decommission. The error lists every blocker. `is_balancing` is this broker's value
+/// of `cluster.balance.enabled`, which may come from its own configuration.
+pub(crate) fn check_leaving(image: &MetadataImage, value: &str, is_balancing: bool) -> Result<(), ApiError> {
     let wanted: BTreeSet<NodeId> = ids(value).collect();
     if wanted.is_subset(&image.leaving()) {
         return Ok(());
     }
-    let reasons = removal_blockers(image, &wanted);
+    let mut reasons = removal_blockers(image, &wanted);
+    let is_stored = image.config(&ConfigResource::BrokerDefault, BALANCE_ENABLED).is_some();
+    if !is_balancing && !is_stored && wanted.iter().any(|node| holds_replicas(image, *node)) {
+        reasons.push(balancing_is_disabled());
+    }
     if reasons.is_empty() {
         return Ok(());
     }
     let message = format!("{NODES_LEAVING_CONFIG} cannot be '{value}': {}", reasons.join("; "));
     Err(ApiError::new(ErrorCode::InvalidConfig, message))
+}
+
+fn balancing_is_disabled() -> String {
+    format!(
+        "{BALANCE_ENABLED} is false, so replicas would not be reassigned: first run \
+         'chronik config set {BALANCE_ENABLED}=true'"
+    )
 }
 
 fn ids(value: &str) -> impl Iterator<Item = NodeId> {
@@ -78,13 +91,13 @@ pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Ve
         reasons.push("no controller would remain".to_owned());
     }
     if image.config(&ConfigResource::BrokerDefault, BALANCE_ENABLED) == Some("false") {
-        reasons.push(format!("{BALANCE_ENABLED} is false, so replicas would not be reassigned"));
+        reasons.push(balancing_is_disabled());
     }
     let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
     let active_count = staying.iter().filter(|node| is_active(node)).count();
     if active_count <= staying.len() / 2 {
         reasons.push(format!(
-            "only {active_count} of the {} remaining brokers are active, which is not a majority",
+            "only {active_count} of the {} remaining brokers are active, which is not a majority: start the others first",
             staying.len()
         ));
     }
@@ -106,14 +119,25 @@ pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Ve
         }
     }
     if !too_wide.is_empty() {
+        let count = staying.len();
+        // A lower factor would outlast the replacement, and leave the topics without a spare replica.
+        let remedy = if leaving.iter().any(|node| !is_active(node) && holds_replicas(image, *node)) {
+            format!("add a replacement for the offline node first, as {RUNBOOK} describes")
+        } else {
+            format!(
+                "add a node first, or, only if the cluster is to stay this small, run \
+                 'chronik topic alter TOPIC replicas={count}'"
+            )
+        };
         reasons.push(format!(
-            "{} nodes would remain, fewer than the replication factor of {too_wide}: reduce it with \
-             'chronik topic alter TOPIC replicas=N' first",
-            staying.len()
+            "{count} nodes would remain, fewer than the replication factor of {too_wide}: {remedy}"
         ));
     }
     if !only_replica.is_empty() {
-        reasons.push(format!("the node is offline and has the only complete replica of {only_replica}"));
+        reasons.push(format!(
+            "the node is offline and has the only complete replica of {only_replica}: start it, or see {RUNBOOK} if its \
+             data is lost"
+        ));
     }
     reasons
 }

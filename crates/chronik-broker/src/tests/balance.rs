@@ -771,8 +771,7 @@ fn re_replication_without_enough_nodes_reports_why_it_waits() {
     node_3_stays_offline(&fixture);
     assert_eq!(
         waits_because(&fixture),
-        "node 3 is gone, with 7 partitions left: there are too few nodes. Start the offline nodes, add a node, or \
-         reassign the partitions to fewer replicas"
+        "node 3 is gone, with 7 partitions left: there are too few nodes. Start the offline nodes, or add a node"
     );
     unfence(&fixture, 3);
     run_for(&fixture, 5_000, true);

@@ -16,7 +16,7 @@ use super::conditions::related_names;
 use super::ignored::is_harmful;
 use super::refused::refusal;
 use super::remote_rules::{check_inherited_policy, check_remote_constraints};
-use super::scopes::{check_config_support, check_format};
+use super::scopes::{BALANCE_ENABLED, BALANCE_SETTINGS, check_config_support, check_format};
 use super::topic::COMPACTION_LAGS;
 use super::{
     BrokerConfigs, BrokerRule, GroupConfigDef, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER,
@@ -430,7 +430,11 @@ impl BrokerConfigs {
             let is_obsolete = current.get(&key) == Some(&value)
                 && !is_harmful(&key, &value)
                 && dynamic.flatten().is_none_or(|allowed| allowed.normalize(&key, &value).is_err());
-            if is_obsolete || !requested.contains(key.as_str()) {
+            // `AlterConfigs` must repeat the values that it keeps, also those that an earlier release has accepted.
+            let is_kept = matches!(wanted, ConfigRequest::Replace(_))
+                && BALANCE_SETTINGS.contains(&key.as_str())
+                && current.get(&key) == Some(&value);
+            if is_obsolete || is_kept || !requested.contains(key.as_str()) {
                 next.insert(key, value);
                 continue;
             }
@@ -445,7 +449,7 @@ impl BrokerConfigs {
                         )));
                     }
                     if key == NODES_LEAVING_CONFIG {
-                        check_leaving(image, &value)?;
+                        check_leaving(image, &value, self.values().get_or(BALANCE_ENABLED, true))?;
                     }
                     next.insert(key, value);
                 }

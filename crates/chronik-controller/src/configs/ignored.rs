@@ -1,4 +1,4 @@
-//! Ignores harmful config values that earlier versions stored.
+//! Ignores harmful config values that earlier versions stored, and warns of stored values that do not apply.
 //!
 //! Earlier versions accepted some dynamic broker configs that Kafka rejects, so they may be in an upgraded cluster's
 //! metadata log. `log.retention.ms=0` would empty every topic, and `max.connections.per.ip=0` would block all
@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
+
+use super::is_read_by_controller;
 
 /// The configs for which a stored 0 is ignored.
 const HARMFUL_AT_ZERO: [&str; 2] = ["log.retention.ms", "max.connections.per.ip"];
@@ -27,7 +29,7 @@ pub(super) fn without_harmful(image: &MetadataImage, resource: &ConfigResource) 
     Arc::new(kept.map(|(name, value)| (name.clone(), value.clone())).collect())
 }
 
-/// The warnings for the values that this broker ignores.
+/// The warnings for the values that this broker ignores, always or while it is not the controller.
 pub(super) fn warnings(image: &MetadataImage, node_id: NodeId) -> Vec<String> {
     let resources = [
         (ConfigResource::Broker(node_id), Cow::from(format!("broker {node_id}"))),
@@ -43,5 +45,12 @@ pub(super) fn warnings(image: &MetadataImage, node_id: NodeId) -> Vec<String> {
             ));
         }
     }
+    let own = image.configs(&ConfigResource::Broker(node_id)).into_iter().flat_map(|configs| configs.keys());
+    warnings.extend(own.filter(|name| is_read_by_controller(name)).map(|name| {
+        format!(
+            "The config {name} of broker {node_id} applies only while that broker is the controller, and then to \
+             the whole cluster; remove it with 'chronik config unset {name} --node {node_id}'"
+        )
+    }));
     warnings
 }

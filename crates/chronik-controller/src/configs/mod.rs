@@ -52,8 +52,8 @@ pub(crate) use remote_rules::check_remote_constraints;
 pub use remote_rules::is_tiered_and_compacted;
 pub(crate) use schemas::check_schema_support;
 pub use schemas::{SchemaRules, SubjectStrategy, VALIDATION_SWITCHES, enables_validation, needs_registry};
-pub(crate) use scopes::check_config_support;
-pub use scopes::{COPY_DIR, check_cordoned, configured_dir};
+pub(crate) use scopes::{BALANCE_ENABLED, check_config_support};
+pub use scopes::{COPY_DIR, check_cordoned, configured_dir, is_read_by_controller};
 pub(crate) use table::check_table_constraints;
 pub use table::{TABLE_MODE, TableSettings, table_conflicts};
 pub use topic::{

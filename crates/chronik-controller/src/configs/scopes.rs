@@ -15,12 +15,24 @@ use super::{
     TopicOverrides, UpdateMode, list_items, listener,
 };
 use crate::api_error::ApiError;
+use crate::balance::{NODES_JOINING_CONFIG, joining};
 use crate::ranking::LEADER_RACKS;
 
+/// The config that enables automatic reassignments.
+pub(crate) const BALANCE_ENABLED: &str = "cluster.balance.enabled";
+/// The cluster-wide settings that every metadata format has. Earlier releases also stored them for single brokers.
+pub(super) const BALANCE_SETTINGS: [&str; 2] = [BALANCE_ENABLED, "cluster.replace.after.ms"];
+/// Kafka accepts this setting for a single broker, so it is not refused there.
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const CORDONED: &str = "cordoned.log.dirs";
 /// The subdirectory with Chronik's data on an imported volume. Kafka fails to start on a log directory with an unknown
 /// subdirectory, but skips any partition of its metadata topic.
 pub const COPY_DIR: &str = "__cluster_metadata-1";
+
+/// Whether a single broker may have a stored value of this config that applies only while it is the controller.
+pub fn is_read_by_controller(name: &str) -> bool {
+    BALANCE_SETTINGS.contains(&name) || name == UNCLEAN_ELECTION
+}
 
 /// Rejects something that a node of an earlier release would store, but not enforce.
 pub(super) fn check_format(image: &MetadataImage, what: &str) -> Result<(), String> {
@@ -54,13 +66,22 @@ pub(crate) fn check_config_support(image: &MetadataImage, configs: &TopicOverrid
     Ok(())
 }
 
-/// Rejects the demotion of a node that the cluster does not have.
-fn check_demoted(image: &MetadataImage, list: &str) -> Result<(), String> {
-    let (demoted, nodes) = (image.demoted(), list_items(list).filter_map(|id| id.parse().ok()));
-    match nodes.map(NodeId).find(|node| image.registration(*node).is_none() && !demoted.contains(node)) {
-        Some(node) => Err(format!("Cannot demote node {node}: the cluster has no such node.")),
-        None => Ok(()),
-    }
+/// Rejects a new entry in a list of nodes, if the cluster does not have that node.
+fn check_listed_nodes(image: &MetadataImage, name: &str, list: &str) -> Result<(), String> {
+    let mut nodes = list_items(list).filter_map(|id| id.parse().ok()).map(NodeId);
+    let (verb, unknown) = match name {
+        NODES_DEMOTED_CONFIG => {
+            let demoted = image.demoted();
+            ("demote", nodes.find(|node| image.registration(*node).is_none() && !demoted.contains(node)))
+        }
+        NODES_JOINING_CONFIG => {
+            let listed = joining(image);
+            let is_known = |node| image.broker(node).is_some() || listed.contains(&node);
+            ("give replicas to", nodes.find(|node| !is_known(*node)))
+        }
+        _ => return Ok(()),
+    };
+    unknown.map_or(Ok(()), |node| Err(format!("Cannot {verb} node {node}: the cluster has no such node.")))
 }
 
 /// The path by which `log.dirs` names a log directory. On an imported volume, that is the parent of [`COPY_DIR`].
@@ -113,8 +134,11 @@ impl BrokerConfigs {
         if scope == Some(Scope::ClusterWide) && !is_for_all {
             return Err(invalid(format!("{name} can only be set cluster-wide, not for a single broker.")));
         }
-        // Earlier formats have no settings with these scopes.
-        if matches!(own_scope, Some(Scope::PerBroker | Scope::ClusterWide)) && !value.is_empty() {
+        // Earlier formats have no other settings with these scopes.
+        if matches!(own_scope, Some(Scope::PerBroker | Scope::ClusterWide))
+            && !value.is_empty()
+            && !BALANCE_SETTINGS.contains(&name)
+        {
             check_format(image, name).map_err(unsupported)?;
         }
         // The releases before this format read these only at startup, and refuse to change them.
@@ -122,9 +146,7 @@ impl BrokerConfigs {
             require_format(image, name, STANDING_FORMAT).map_err(unsupported)?;
         }
         check_config_support(image, &[(name.to_owned(), value.to_owned())].into()).map_err(unsupported)?;
-        if name == NODES_DEMOTED_CONFIG {
-            check_demoted(image, value).map_err(invalid)?;
-        }
+        check_listed_nodes(image, name, value).map_err(invalid)?;
         if name == CORDONED
             && let Some(log_dirs) =
                 self.entry("log.dirs").and_then(|entry| entry.value.as_deref()).filter(|_| is_own)
@@ -141,5 +163,58 @@ impl BrokerConfigs {
                 .map_err(|cause| invalid(format!("Cannot reload {name}: {cause}")))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::{CommandBatch, InMemoryMetadata, MetadataLog, SetConfig};
+
+    use super::*;
+    use crate::configs::{
+        AllowedValues, BrokerConfigEntry, BrokerValues, ConfigChange, ConfigRequest, ConfigType, ignored,
+        resource_type,
+    };
+
+    #[test]
+    fn balance_setting_that_an_earlier_release_stored_for_one_broker_loads_and_can_be_kept_or_removed() {
+        let (node, name) = (NodeId(1), BALANCE_ENABLED.to_owned());
+        let log = InMemoryMetadata::new(node);
+        let stored = SetConfig::new(&ConfigResource::Broker(node), BALANCE_ENABLED, Some("false".to_owned()));
+        log.propose(CommandBatch::new(vec![stored.into()]), Box::new(|outcome| assert!(outcome.is_ok())));
+        let image = log.image();
+        assert!(image.format_version() < PARITY_FORMAT);
+        let entry = BrokerConfigEntry {
+            name: name.clone(),
+            value: None,
+            default: None,
+            is_static: false,
+            is_sensitive: false,
+            config_type: ConfigType::Boolean,
+            dynamic: Some(AllowedValues::Boolean),
+            documentation: String::new(),
+        };
+        let configs = BrokerConfigs::new(node, vec![entry], &BrokerValues::new(), &image);
+        assert_eq!(configs.values().get(BALANCE_ENABLED), Some("false"));
+        assert!(ignored::warnings(&image, node).concat().ends_with("--node 1'"));
+
+        let replace = |value: &str| ConfigRequest::Replace(vec![(name.clone(), Some(value.to_owned()))]);
+        let change = |operation| {
+            ConfigRequest::Change(vec![ConfigChange {
+                name: name.clone(),
+                operation,
+                value: Some("false".to_owned()),
+            }])
+        };
+        for (broker, request, is_accepted) in [
+            ("1", replace("false"), true),
+            ("1", replace("true"), false),
+            ("1", change(0), false),
+            ("1", change(1), true),
+            ("", change(0), true),
+        ] {
+            let planned = configs.plan(&image, resource_type::BROKER, broker, &request);
+            assert_eq!(planned.is_ok(), is_accepted, "{broker} {request:?}: {planned:?}");
+        }
     }
 }

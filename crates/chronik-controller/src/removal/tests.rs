@@ -47,7 +47,7 @@ fn topic(log: &InMemoryMetadata, name: &str, replicas: &[i32], isr: &[i32]) {
 }
 
 fn leave(log: &InMemoryMetadata, nodes: &str) {
-    check_leaving(&log.image(), nodes).unwrap();
+    check_leaving(&log.image(), nodes, true).unwrap();
     let config = SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, Some(nodes.to_owned()));
     apply(log, vec![config.into()]);
 }
@@ -59,7 +59,7 @@ fn a_rejected_removal_lists_all_blockers() {
     topic(&log, "alone", &[4], &[4]);
     topic(&log, META_TOPIC, &[1, 2, 3], &[1, 2, 3]);
     apply(&log, vec![FenceBroker::new(NodeId(3), None).into(), FenceBroker::new(NodeId(4), None).into()]);
-    let rejection = check_leaving(&log.image(), "4,9").unwrap_err();
+    let rejection = check_leaving(&log.image(), "4,9", true).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidConfig);
     for part in [
         "node 9 does not belong to the cluster",
@@ -72,9 +72,28 @@ fn a_rejected_removal_lists_all_blockers() {
         |nodes: &[i32]| removal_blockers(&log.image(), &nodes.iter().copied().map(NodeId).collect());
     assert!(reasons(&[1, 2]).iter().any(|reason| reason.contains("not a majority")));
     assert_eq!(reasons(&[1, 2, 3, 4]), ["no node would remain"]);
-    assert!(check_leaving(&log.image(), "").is_ok());
-    let alone = check_leaving(&InMemoryMetadata::new(NodeId(1)).image(), "1").unwrap_err();
+    assert!(check_leaving(&log.image(), "", true).is_ok());
+    let alone = check_leaving(&InMemoryMetadata::new(NodeId(1)).image(), "1", true).unwrap_err();
     assert!(alone.message.contains("this is a single node"), "{alone:?}");
+}
+
+#[test]
+fn fewer_replicas_are_advised_only_for_an_active_node() {
+    let log = cluster(3);
+    topic(&log, "t", &[1, 2, 3], &[1, 2, 3]);
+    let advice = || check_leaving(&log.image(), "3", true).unwrap_err().message;
+    assert!(advice().contains("add a node first") && advice().contains("replicas=2"), "{}", advice());
+    apply(&log, vec![FenceBroker::new(NodeId(3), None).into()]);
+    assert!(advice().contains(RUNBOOK) && !advice().contains("replicas="), "{}", advice());
+}
+
+#[test]
+fn static_setting_that_disables_balancing_blocks_the_removal_of_replicas() {
+    let log = cluster(4);
+    topic(&log, "t", &[1, 3], &[1, 3]);
+    let rejection = check_leaving(&log.image(), "3", false).unwrap_err();
+    assert!(rejection.message.ends_with(&balancing_is_disabled()), "{rejection:?}");
+    assert!(check_leaving(&log.image(), "4", false).is_ok());
 }
 
 #[test]

@@ -51,10 +51,7 @@ impl fmt::Display for Stall {
             Self::DisksFull => {
                 "the disks of the other nodes are too full. Free disk space on them, or add a node"
             }
-            Self::TooFewNodes => {
-                "there are too few nodes. Start the offline nodes, add a node, or reassign the partitions to \
-                 fewer replicas"
-            }
+            Self::TooFewNodes => "there are too few nodes. Start the offline nodes, or add a node",
             Self::NoLeader => {
                 "there is no leader to replicate from. Start a node that was in sync, or run an unclean \
                  leader election, which may lose records"
