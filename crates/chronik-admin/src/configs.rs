@@ -1,5 +1,7 @@
 //! Describes and alters the configs of topics, nodes and groups.
 
+mod consequences;
+mod defaults;
 mod effects;
 mod names;
 mod review;
@@ -15,6 +17,7 @@ use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigs
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde::Serialize;
 
+pub use consequences::{Alteration, config_consequences};
 pub(crate) use effects::{ignored_reason, ignored_warnings, topic_warnings};
 pub(crate) use names::BrokerSettings;
 pub use names::THROTTLE_RATES;
@@ -69,8 +72,8 @@ impl Resource {
     }
 }
 
-/// The source of a config value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The source of a config value, in order of precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
     /// A topic override.
@@ -171,17 +174,23 @@ fn fetch_configs(
     Ok(results)
 }
 
+impl Source {
+    const fn from_wire(code: i8) -> Self {
+        match code {
+            1 => Self::Topic,
+            2 => Self::Node,
+            3 => Self::Cluster,
+            4 => Self::Static,
+            5 => Self::Default,
+            8 => Self::Group,
+            _ => Self::Other,
+        }
+    }
+}
+
 impl Config {
     fn read(config: DescribeConfigsResourceResult) -> Self {
-        let source = match config.config_source {
-            1 => Source::Topic,
-            2 => Source::Node,
-            3 => Source::Cluster,
-            4 => Source::Static,
-            5 => Source::Default,
-            8 => Source::Group,
-            _ => Source::Other,
-        };
+        let source = Source::from_wire(config.config_source);
         Self {
             name: config.name,
             value: config.value,

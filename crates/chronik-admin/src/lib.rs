@@ -71,8 +71,8 @@ pub use changes::{
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
 pub use configs::{
-    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, configs_of, describe_configs,
-    review_configs,
+    Alteration, Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, config_consequences,
+    configs_of, describe_configs, review_configs,
 };
 pub use consumer::{GroupMember, Heartbeat};
 pub use counts::{Boundaries, Count, RecordCounts};
@@ -90,14 +90,14 @@ pub use links::{
     CatchUp, Link, LinkChange, LinkOptions, LinkOutcome, Mirror, Promotion, alter_link, describe_link,
     list_links, source_deny_notice,
 };
-pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
+pub use nodes::{MemberNode, QuorumRole, member_nodes, offline_nodes, removal_consequences, remove_node};
 pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};
 pub use permissions::{require_visible_group, topic_operations};
 pub use position::{Position, Resolved, Selection};
 pub use probe::{Operations, cluster_operations, responding_nodes};
 pub use reassignments::{
-    Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments,
+    Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments, replica_consequences,
     validate_cancellations, validate_reassignments,
 };
 pub use records::{
@@ -120,7 +120,7 @@ pub use tables::{
     IcebergTable, IcebergTables, TableChange, TableColumn, TableGap, TableOperation, catalog_query,
     catalog_url, find_tables, list_tables, topics_with_tables,
 };
-pub use text::{counted, format_span, parse_integer, shell_quote, similar_name, with_separators};
+pub use text::{counted, format_span, name_nodes, parse_integer, shell_quote, similar_name, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, add_tiers, describe_topics, summarize_topics};
 pub use transactions::{

@@ -11,8 +11,10 @@ use crate::configs::{Resource, alter_configs, describe_configs};
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::layout::Layout;
+use crate::probe::responding_nodes;
 use crate::snapshot::{fenced, quorum};
 use crate::standings::{NodeStanding, standings};
+use crate::text::counted;
 use crate::upgrade::{NodeBuild, Versions};
 
 /// The cluster-wide config that lists the nodes being decommissioned.
@@ -21,6 +23,8 @@ const LEAVING: &str = "cluster.nodes.leaving";
 /// whichever is less. Brokers stop copying below that reserve.
 const RESERVED_PERCENT: u64 = 5;
 const RESERVED_BYTES: u64 = 10_000_000_000;
+/// The smallest metadata quorum that keeps its majority without one voter.
+const TOLERANT_VOTERS_MIN: usize = 3;
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -174,14 +178,36 @@ pub fn remove_node(
     }
 }
 
-/// Returns the node's rack if no remaining node is in it. This does not block the removal. Only the racks of active
-/// nodes are known.
-pub fn lost_rack(client: &Client, node: i32, deadline: Deadline) -> Result<Option<String>, AdminError> {
-    let leaving = leaving(client, deadline)?;
-    let layout = Layout::fetch(client, Vec::<String>::new(), deadline)?;
-    let rack = layout.nodes.iter().find(|own| own.id == node).and_then(|own| own.rack.clone());
-    let mut staying = layout.nodes.iter().filter(|other| other.id != node && !leaving.contains(&other.id));
-    Ok(rack.filter(|rack| staying.all(|other| other.rack.as_ref() != Some(rack))))
+/// Describes the redundancy that the cluster loses with a node. This does not block the removal. Only the racks of
+/// active nodes are known.
+pub fn removal_consequences(client: &Client, members: &[MemberNode], node: i32) -> Vec<String> {
+    let staying: Vec<i32> =
+        members.iter().filter(|it| it.node != node && !it.is_leaving).map(|it| it.node).collect();
+    let active = client.nodes();
+    let rack_of = |id: i32| active.iter().find(|it| it.id == id)?.rack.as_deref();
+    let lost_rack = rack_of(node).filter(|rack| staying.iter().all(|other| rack_of(*other) != Some(rack)));
+    let of_rack = lost_rack.map(|rack| {
+        format!("node {node} is the last active node in rack {rack}: replicas will span fewer racks")
+    });
+    let is_voter =
+        |it: &MemberNode| it.node == node && matches!(it.role, QuorumRole::Leader | QuorumRole::Voter);
+    let of_quorum = (staying.len() < TOLERANT_VOTERS_MIN && members.iter().any(is_voter)).then(|| {
+        format!(
+            "with {}, the cluster stops whenever one is down, even for a restart; to avoid that, add a node first",
+            counted(staying.len(), "remaining node")
+        )
+    });
+    of_rack.into_iter().chain(of_quorum).collect()
+}
+
+/// Returns the brokers that do not respond, so that a plan cannot show their data. It includes those that have stopped
+/// too recently to be fenced.
+pub fn offline_nodes(client: &Client, layout: &Layout, deadline: Deadline) -> BTreeSet<i32> {
+    let replicas = layout.partitions().flat_map(|(_, partition)| partition.replicas.iter().copied());
+    let known =
+        layout.nodes.iter().map(|it| it.id).chain(fenced(client, deadline).into_keys()).chain(replicas);
+    let responding: BTreeSet<i32> = responding_nodes(client, deadline).collect();
+    known.filter(|node| !responding.contains(node)).collect()
 }
 
 /// The disk usage of each active node.

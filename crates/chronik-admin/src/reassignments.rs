@@ -1,9 +1,10 @@
 //! Lists, starts and cancels partition reassignments, and plans them for a change of replication factor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_client::{Client, Deadline};
+use chronik_controller::configs::MIN_INSYNC_REPLICAS;
 use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -11,10 +12,12 @@ use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartiti
 use chronik_types::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
+use crate::configs::{Resource, Source, describe_configs};
 use crate::disks::{NodeDisks, disks};
 use crate::error::{AdminError, to_error};
 use crate::layout::{Layout, Partition};
-use crate::text::counted;
+use crate::nodes::offline_nodes;
+use crate::text::{counted, name_nodes};
 
 /// An id that no node has.
 const NO_NODE: i32 = -1;
@@ -215,6 +218,71 @@ pub fn plan_replication_factor(
         }
     }
     Ok(targets)
+}
+
+/// Describes what the targets of [`plan_replication_factor`] delete, and the failures that their topics then no longer
+/// survive. `new_min_in_sync` is the `min.insync.replicas` that the same change sets.
+pub fn replica_consequences(
+    client: &Client,
+    layout: &Layout,
+    targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    new_min_in_sync: Option<usize>,
+    deadline: Deadline,
+) -> Vec<String> {
+    let offline = offline_nodes(client, layout, deadline);
+    let targets: Vec<_> =
+        targets.iter().filter_map(|(id, it)| Some((id, layout.partition(id)?, it.as_ref()?))).collect();
+    let mut found = Vec::new();
+    for targets in targets.chunk_by(|one, other| one.0.topic == other.0.topic) {
+        let Some(&(TopicPartition { topic, .. }, _, first)) = targets.first() else { continue };
+        let waiting = targets.iter().filter(|(_, current, target)| {
+            current.leader.is_none() || target.iter().any(|node| offline.contains(node))
+        });
+        if let count @ 1.. = waiting.count() {
+            let partitions = counted(count, "partition");
+            found.push(format!("the reassignment of {partitions} of {topic} may wait for offline replicas"));
+        }
+        let dropped = targets
+            .iter()
+            .flat_map(|(_, current, target)| current.replicas.iter().filter(|it| !target.contains(it)));
+        let dropped: Vec<i32> = dropped.copied().collect();
+        if !dropped.is_empty() {
+            let nodes: BTreeSet<i32> = dropped.iter().copied().collect();
+            let (replicas, place) = (counted(dropped.len(), "replica"), name_nodes(nodes.iter().copied()));
+            let mut text = format!("this deletes {replicas} of {topic}, on {place}");
+            if !nodes.is_disjoint(&offline) {
+                text.push_str(
+                    ". The topic does not get them back when an offline node returns or is replaced",
+                );
+            }
+            found.push(text);
+        }
+        let min_in_sync = new_min_in_sync.unwrap_or_else(|| {
+            let resources = [Resource::Topic(topic.to_string())];
+            let described = describe_configs(client, &resources, Some(&[MIN_INSYNC_REPLICAS]), deadline);
+            // The default falls with the replication factor.
+            let set =
+                described.into_iter().flatten().flatten().flatten().filter(|it| it.source != Source::Default);
+            set.filter_map(|it| it.value?.parse().ok()).max().unwrap_or(1)
+        });
+        found.extend(lack_of_spare_replica(topic, first.len(), min_in_sync));
+    }
+    found
+}
+
+/// Describes the effect of one stopped node, if a topic with these counts does not tolerate it.
+pub(crate) fn lack_of_spare_replica(topic: &str, replica_count: usize, min_in_sync: usize) -> Option<String> {
+    if replica_count == 1 {
+        return Some(format!(
+            "with 1 replica, {topic} is unavailable while a node restarts, and loses records with a disk"
+        ));
+    }
+    (replica_count <= min_in_sync).then(|| {
+        format!(
+            "with {replica_count} replicas and {MIN_INSYNC_REPLICAS}={min_in_sync}, the restart of one node stops writes \
+             with acks=all to {topic}"
+        )
+    })
 }
 
 fn plan_partition(

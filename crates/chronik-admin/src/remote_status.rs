@@ -11,7 +11,7 @@ use crate::probe::Operations;
 use crate::snapshot::Snapshot;
 
 /// The broker config that is `true` on nodes with a remote storage URL.
-const IS_ENABLED: &str = "remote.log.storage.system.enable";
+pub(crate) const IS_ENABLED: &str = "remote.log.storage.system.enable";
 /// The timeout for HTTP ports, which are often unreachable from other machines.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 /// An upload that has been due for this long is late even if no request has failed.

@@ -79,6 +79,12 @@ fn words_of(name: &str) -> Vec<String> {
     words.filter(|word| !word.is_empty() && word != "chronik").collect()
 }
 
+/// Names nodes in a sentence: `node 3`, `nodes 2, 3`.
+pub fn name_nodes(ids: impl IntoIterator<Item = i32>) -> String {
+    let ids: Vec<i32> = ids.into_iter().collect();
+    format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, abbreviated_list(&ids))
+}
+
 /// Lists the first three names, followed by the number of remaining ones.
 pub(crate) fn abbreviated_list<T: std::fmt::Display>(names: &[T]) -> String {
     const SHOWN_MAX: usize = 3;

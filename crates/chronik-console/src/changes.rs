@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::{
-    AdminError, Boundaries, Layout, Position, RecordCounts, Resource, add_partitions, alter_configs, counted,
-    create_topics, delete_topics, plan_replication_factor, reassign, reassignments, review_configs, trim,
+    AdminError, Boundaries, Layout, Position, RecordCounts, Resource, add_partitions, alter_configs,
+    config_consequences, counted, create_topics, delete_topics, plan_replication_factor, reassign,
+    reassignments, review_configs, trim,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
@@ -100,7 +101,14 @@ impl Context {
                 };
                 let resource = Resource::Topic(topic.to_owned());
                 let changes = [(name, value)];
-                let review = review_configs(client, &resource, &changes, deadline)?;
+                let mut review = review_configs(client, &resource, &changes, deadline)?;
+                let altered = [(resource.clone(), changes.to_vec())];
+                review.warnings.extend(config_consequences(
+                    client,
+                    &altered,
+                    self.now,
+                    deadline.at_most(CHANGE_TIMEOUT / 3),
+                ));
                 alter_configs(client, &resource, &changes, false, deadline)?;
                 with_warnings(&done, &review.warnings)
             }

@@ -14,12 +14,14 @@ use std::time::Duration;
 
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::CreateTopicsRequest;
+use chronik_types::TimestampMs;
 use serde::Serialize;
 
 pub use declared::{Declared, DeclaredTopic, DeclaredUser, DeclaredValues, LineError, Located};
 use requests::Request;
 
 use crate::changes::timeout_ms;
+use crate::configs::{Alteration, config_consequences};
 use crate::error::AdminError;
 
 /// The maximum number of resources per request.
@@ -85,6 +87,8 @@ impl From<AdminError> for ApplyError {
 #[derive(Default)]
 pub struct ApplyPlan {
     batches: Vec<(Vec<PlannedChange>, Request)>,
+    /// The declared configs of the existing topics that change.
+    alterations: Vec<Alteration>,
     errors: Vec<LineError>,
     notes: Vec<String>,
     warnings: BTreeSet<String>,
@@ -95,7 +99,12 @@ type Planner = fn(&mut ApplyPlan, &Client, &Declared, Duration) -> Result<(), Ad
 
 impl ApplyPlan {
     /// Compares the declared resources with the cluster's, and validates the changes. `timeout` applies to each request.
-    pub fn new(client: &Client, declared: &Declared, timeout: Duration) -> Result<Self, ApplyError> {
+    pub fn new(
+        client: &Client,
+        declared: &Declared,
+        now: TimestampMs,
+        timeout: Duration,
+    ) -> Result<Self, ApplyError> {
         // A Chronik node catches up with the metadata log before it validates topics, so the reads below see all earlier
         // changes.
         let deadline = Deadline::after(timeout);
@@ -131,7 +140,13 @@ impl ApplyPlan {
                 }
             }
         }
-        if plan.errors.is_empty() { Ok(plan) } else { Err(ApplyError::Rejected(plan.errors)) }
+        if !plan.errors.is_empty() {
+            return Err(ApplyError::Rejected(plan.errors));
+        }
+        for batch in plan.alterations.chunks(BATCH_ITEMS_MAX) {
+            plan.warnings.extend(config_consequences(client, batch, now, Deadline::after(timeout)));
+        }
+        Ok(plan)
     }
 
     /// Returns the changes in the order in which they are applied.
@@ -149,7 +164,7 @@ impl ApplyPlan {
         self.has_doubtful_deny
     }
 
-    /// Returns the warnings about declarations that have no effect, or probably not the intended one.
+    /// Returns the warnings about declarations that delete records, have no effect, or probably not the intended one.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         self.warnings.iter().map(String::as_str)
     }

@@ -67,7 +67,11 @@ pub(super) fn plan(
         for (name, topic) in configured {
             match described.next().unwrap_or_else(|| Err("the response has no result".to_owned())) {
                 Ok(current) => {
-                    updates.extend(config_update(name, topic, &current));
+                    if let Some(update) = config_update(name, topic, &current) {
+                        plan.alterations
+                            .push((Resource::Topic(name.clone()), declared_configs(&topic.value)));
+                        updates.push(update);
+                    }
                     let is_managed =
                         current.iter().any(|it| it.name == MANAGED && it.value.as_deref() == Some("true"));
                     if declares_managed(&topic.value) == Some(!is_managed) {

@@ -1,12 +1,18 @@
-//! Warns of valid configs that have no effect: in Chronik, until a restart, or without another config of their topic.
+//! Warns of valid configs that have no effect: in Chronik, until a restart, in their scope, or without another config.
 
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
-use chronik_controller::configs::{TOPIC_CONFIGS, TopicConfigDef, VALIDATION_SWITCHES, list_items};
+use chronik_controller::configs::{
+    SettingDef, TOPIC_CONFIGS, TopicConfigDef, VALIDATION_SWITCHES, is_read_by_controller, list_items,
+};
 
-use super::names::suggestion;
+use super::names::{BrokerSettings, suggestion};
+use super::{Resource, Source};
+use crate::groups::{SHARE, list_groups};
 use crate::probe::is_chronik;
+use crate::remote_status::IS_ENABLED;
+use crate::text::name_nodes;
 
 /// The dynamic configs of brokers, topics and groups that Chronik accepts only for compatibility, by reason.
 const IGNORED: [(&[&str], &str); 13] = [
@@ -75,6 +81,10 @@ const EQUIVALENT: [(&str, &str); 3] = [
 const READ_AT_STARTUP: [&str; 3] =
     ["log.cleaner.threads", "num.recovery.threads.per.data.dir", "producer.id.expiration.ms"];
 
+/// The limits on a total of the whole cluster, which only the node that handles a request checks.
+const CLUSTER_TOTALS: [&str; 2] = ["max.delegation.tokens", "max.schemas.bytes"];
+const BALANCE_ENABLED: &str = "cluster.balance.enabled";
+
 /// Returns why Chronik ignores a config with this value.
 pub(crate) fn ignored_reason(name: &str, value: &str) -> Option<&'static str> {
     let of_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
@@ -93,10 +103,88 @@ pub(crate) fn ignored_warnings(
         if READ_AT_STARTUP.contains(&name.as_str()) {
             return Some(format!("a change of {name} takes effect when a node restarts"));
         }
+        if name == "leader.racks" {
+            let nodes = client.nodes();
+            let is_unknown = |rack: &&str| nodes.iter().all(|node| node.rack.as_deref() != Some(rack));
+            let rack = list_items(value.as_deref()?).find(is_unknown)?;
+            return Some(format!("{name} skips rack {rack}: no active node is in it"));
+        }
         ignored_reason(name, value.as_deref()?).map(|reason| format!("{name} has no effect: {reason}"))
     });
     let warnings: Vec<String> = warnings.collect();
     if warnings.is_empty() || is_chronik(client, deadline).unwrap_or(false) { warnings } else { Vec::new() }
+}
+
+/// Returns the warnings about new values of broker settings that do not apply to the nodes that `resource` names.
+pub(super) fn scope_warnings(
+    resource: &Resource,
+    changes: &[(String, Option<String>)],
+    settings: &BrokerSettings,
+) -> Vec<String> {
+    let has = |name: &str, value: &str| {
+        settings.0.values().flatten().any(|it| it.name == name && it.value.as_deref() == Some(value))
+    };
+    let is_changed = |wanted: &str| changes.iter().any(|(name, _)| name == wanted);
+    let warnings = changes.iter().filter_map(|(name, value)| {
+        let value = value.as_deref()?;
+        if SettingDef::find(name).is_some_and(SettingDef::needs_bucket)
+            && !settings.0.is_empty()
+            && !has(IS_ENABLED, "true")
+        {
+            return Some(format!("{name} applies only to remote storage, which no node has"));
+        }
+        if name == "cluster.nodes.joining" && has(BALANCE_ENABLED, "false") && !is_changed(BALANCE_ENABLED) {
+            return Some(format!("{name} moves no replica while {BALANCE_ENABLED} is false"));
+        }
+        let Resource::Node(node) = resource else {
+            let overriding = settings.0.iter().filter(|(_, configs)| {
+                configs.iter().any(|it| it.name == *name && it.source == Source::Node)
+            });
+            let nodes: Vec<i32> = overriding.map(|(node, _)| *node).collect();
+            let first = nodes.first()?;
+            return Some(format!(
+                "the own value of {name} takes precedence on {}; run 'chronik config unset {name} --node {first}'",
+                name_nodes(nodes.iter().copied())
+            ));
+        };
+        if is_read_by_controller(name) {
+            return Some(format!(
+                "{name} applies only while node {node} is the controller, and then to the whole cluster; omit --node"
+            ));
+        }
+        if settings.0.len() < 2 {
+            return None;
+        }
+        if CLUSTER_TOTALS.contains(&name.as_str()) {
+            return Some(format!("{name} limits a total of the cluster, but only node {node} would check it; omit --node"));
+        }
+        (name == "log.remote.backup.enable" && value.eq_ignore_ascii_case("false"))
+            .then(|| format!("{name}=false ends no backup while another node keeps it; omit --node"))
+    });
+    warnings.collect()
+}
+
+/// Returns the warnings about new values that belong to another type of group. A config's name begins with its type.
+pub(super) fn group_warnings(
+    client: &Client,
+    id: &str,
+    changes: &[(String, Option<String>)],
+    deadline: Deadline,
+) -> Vec<String> {
+    let Some(group) = list_groups(client, deadline).groups.into_iter().find(|group| group.id == id) else {
+        return Vec::new();
+    };
+    let warnings = changes.iter().filter(|(_, value)| value.is_some()).filter_map(|(name, _)| {
+        let kind =
+            if name.starts_with("errors.deadletterqueue.") { SHARE } else { name.split('.').next()? };
+        (kind != group.kind).then(|| {
+            format!(
+                "{name} has no effect on {id} while its type is {}; it applies to the type {kind}",
+                group.kind
+            )
+        })
+    });
+    warnings.collect()
 }
 
 /// Returns the warnings about a change of a topic's configs. `current` has its effective values, as far as they are

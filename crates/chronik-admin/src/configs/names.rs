@@ -32,7 +32,7 @@ pub(crate) struct UnknownName {
 }
 
 /// Whether a name is a broker setting, whatever the nodes list.
-pub(super) fn is_always_known(name: &str) -> bool {
+fn is_always_known(name: &str) -> bool {
     is_kafka_broker_config(name)
         || THROTTLE_RATES.contains(&name)
         || TOPIC_CONFIGS.iter().any(|def| def.broker_synonym == Some(name))

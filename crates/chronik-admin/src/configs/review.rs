@@ -2,9 +2,10 @@
 //! which Kafka's protocol accepts.
 
 use chronik_client::{Client, Deadline};
-use chronik_controller::configs::GROUP_CONFIGS;
+use chronik_controller::configs::{GROUP_CONFIGS, Scope, SettingDef};
 
-use super::names::{BrokerSettings, is_always_known, replacement};
+use super::effects::{group_warnings, scope_warnings};
+use super::names::{BrokerSettings, replacement};
 use super::{Config, Resource, Source, alter_configs, describe_configs, ignored_warnings, topic_warnings};
 use crate::error::AdminError;
 use crate::probe::is_chronik;
@@ -43,7 +44,12 @@ pub fn review_configs(
     if matches!(resource, Resource::Node(_) | Resource::AllNodes) {
         let new = changes.iter().filter(|(name, value)| value.is_some() || !is_set(name));
         let names: Vec<_> = new.map(|(name, value)| (name.as_str(), value.is_none())).collect();
-        warnings.extend(check_broker_names(client, resource, &names, deadline)?);
+        let settings = BrokerSettings::fetch(client, deadline);
+        warnings.extend(check_broker_names(client, resource, &settings, &names, deadline)?);
+        warnings.extend(scope_warnings(resource, changes, &settings));
+    }
+    if let Resource::Group(id) = resource {
+        warnings.extend(group_warnings(client, id, changes, deadline));
     }
     if let Resource::Topic(topic) = resource {
         let values =
@@ -66,7 +72,7 @@ pub fn review_configs(
     Ok(ConfigReview { current, warnings })
 }
 
-/// Adds the name to use, if the broker has refused a setting that has another name for this resource.
+/// Adds the remedy, if the broker has refused a setting that has another name or another scope.
 fn with_remedy(
     mut error: AdminError,
     resource: &Resource,
@@ -74,8 +80,14 @@ fn with_remedy(
 ) -> AdminError {
     if let AdminError::Rejected { reason, .. } = &mut error {
         let mut refused = changes.iter().filter(|(name, _)| reason.contains(name.as_str()));
-        if let Some(name) = refused.find_map(|(name, _)| replacement(resource, name)) {
-            *reason = format!("{reason}; use {name}");
+        let remedy =
+            refused.find_map(|(name, _)| match (resource, SettingDef::find(name).map(|def| def.scope)) {
+                (Resource::Node(_), Some(Scope::ClusterWide)) => Some("omit --node".to_owned()),
+                (Resource::AllNodes, Some(Scope::PerBroker)) => Some("add --node".to_owned()),
+                _ => replacement(resource, name).map(|name| format!("use {name}")),
+            });
+        if let Some(remedy) = remedy {
+            *reason = format!("{reason}; {remedy}");
         }
     }
     error
@@ -86,13 +98,11 @@ fn with_remedy(
 fn check_broker_names(
     client: &Client,
     resource: &Resource,
+    settings: &BrokerSettings,
     names: &[(&str, bool)],
     deadline: Deadline,
 ) -> Result<Vec<String>, AdminError> {
-    if names.iter().all(|(name, _)| is_always_known(name) && !name.starts_with("listener.name.")) {
-        return Ok(Vec::new());
-    }
-    let (settings, mut warnings) = (BrokerSettings::fetch(client, deadline), Vec::new());
+    let mut warnings = Vec::new();
     for &(name, is_unset) in names {
         let Some(unknown) = settings.unknown(name) else {
             warnings.extend(

@@ -1,13 +1,14 @@
 //! `config`: shows and changes the dynamic configuration of nodes, topics and groups.
 
 use chronik_admin::{
-    AdminError, Config, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs, member_nodes,
-    responding_nodes, review_configs,
+    AdminError, Config, Resource, Source, THROTTLE_RATES, alter_configs, config_consequences,
+    describe_configs, member_nodes, responding_nodes, review_configs,
 };
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
+use crate::clock::now;
 use crate::completion::{groups, nodes, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -45,7 +46,8 @@ pub(crate) struct Get {
 #[derive(Debug, Args)]
 #[command(
     after_help = "A cluster-wide value applies to every node that does not override it. A name that is no broker \
-     setting is refused; topic configs need --topic. A setting without an effect gets a warning.\n\nExamples:\n  \
+     setting is refused; topic configs need --topic. A setting that has no effect, or deletes records, gets a \
+     warning.\n\nExamples:\n  \
      chronik config set log.retention.ms=14d --yes\n  chronik config set retention.ms=1d --topic orders --dry-run"
 )]
 pub(crate) struct Set {
@@ -238,6 +240,8 @@ fn change(
 ) -> Result<Exit, CliError> {
     let review = session.execute(|client, deadline| review_configs(client, resource, changes, deadline))?;
     warn(review.warnings);
+    let altered = [(resource.clone(), changes.to_vec())];
+    warn(session.execute(|client, deadline| Ok(config_consequences(client, &altered, now(), deadline)))?);
     let before = review.current;
     let mut plan = Plan {
         changes: Vec::new(),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use chronik_admin::{AdminError, ElectionType, Layout, Ranking, elect_leaders, validate_elections};
+use chronik_admin::{
+    AdminError, ElectionType, Layout, Ranking, elect_leaders, name_nodes, offline_nodes, validate_elections,
+};
 use chronik_types::TopicPartition;
 use clap::{ArgGroup, Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -12,7 +14,7 @@ use super::position::Selection;
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash, ids};
+use crate::output::{Table, dash, ids, warn};
 use crate::session::Session;
 use crate::text_file;
 
@@ -91,12 +93,23 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     } else {
         session.execute(|client, deadline| Ranking::fetch(client, &layout, deadline))?
     };
+    let offline = if is_unclean {
+        session.execute(|client, deadline| Ok(offline_nodes(client, &layout, deadline)))?
+    } else {
+        BTreeSet::new()
+    };
+    let mut bypassed = BTreeSet::new();
     let mut table = Table::new(&["TOPIC", ">PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ""]);
     let (mut changes, mut elections, mut topics) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (id, partition) in selected.iter().filter_map(|id| Some((id, layout.partition(id)?))) {
         let (leader, replicas, in_sync) = (partition.leader, &*partition.replicas, &*partition.in_sync);
         let effect = match ranking.preferred_successor(&id.topic, partition) {
-            Some(_) if is_unclean && leader.is_none() => "records may be lost".to_owned(),
+            Some(_) if is_unclean && leader.is_none() => {
+                bypassed.extend(
+                    replicas.iter().filter(|it| offline.contains(it) || partition.offline.contains(it)),
+                );
+                "records may be lost".to_owned()
+            }
             Some(_) if is_unclean => continue,
             Some(preferred) if in_sync.contains(&preferred) => format!("moves to node {preferred}"),
             Some(preferred) => format!("node {preferred} is not in sync"),
@@ -119,6 +132,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         session.output.remark(&format!("no election is needed: each partition has {leader}"))?;
         return Confirmation::nothing_to_do(session);
     }
+    warn((!bypassed.is_empty()).then(|| {
+        format!(
+            "this loses the records that only the offline replicas on {} have; their number is unknown. If those disks \
+             are intact, bring the replicas back instead. If they return later, the records are set aside",
+            name_nodes(bypassed)
+        )
+    }));
     let (election, deletes) = if is_unclean {
         (ElectionType::Unclean, topics.into_iter().collect())
     } else {

@@ -45,7 +45,7 @@ pub(super) fn run(
     // A plan takes a round trip to the source, which would lengthen the pause of a promotion.
     let mut plan = None;
     if !confirmation.is_given(session, &deletes) {
-        let planned = match send(session, name, change, true) {
+        let mut planned = match send(session, name, change, true) {
             Err(CliError::Rejected(error)) if confirmation.dry_run && session.is_json() => {
                 let refused = refused_plan(session, name, change, &error);
                 finish(session, name, change, &refused, false)?;
@@ -53,6 +53,14 @@ pub(super) fn run(
             }
             planned => planned?,
         };
+        if matches!(change, LinkChange::Resume { truncates: true, .. }) {
+            planned.warnings.extend(planned.topics.iter().map(|topic| {
+                format!(
+                    "--truncate deletes the records of {topic} that differ from the source's, or all if the source has \
+                     recreated it. Their number is unknown until the logs are compared, and this may be their only copy"
+                )
+            }));
+        }
         show(session, name, change, &planned, None)?;
         if !confirmation.confirm(session, &cluster, &deletes)? {
             return finish(session, name, change, &planned, false);

@@ -1,8 +1,10 @@
 //! `move`: lists and cancels partition reassignments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_admin::{Reassignment, reassign, reassignments, validate_cancellations};
+use chronik_admin::{
+    Layout, Reassignment, counted, name_nodes, offline_nodes, reassign, reassignments, validate_cancellations,
+};
 use chronik_types::TopicPartition;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -10,7 +12,7 @@ use clap_complete::engine::ArgValueCompleter;
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, bytes, dash, ids};
+use crate::output::{Table, bytes, dash, ids, warn};
 use crate::session::Session;
 
 /// List and cancel partition reassignments.
@@ -83,6 +85,28 @@ fn table(moves: &[Reassignment]) -> Table {
     table
 }
 
+/// Warns about the replicas that a cancellation deletes, and about the offline ones that then are not replaced.
+fn warn_about_cancellations(session: &mut Session, moves: &[Reassignment]) -> Result<(), CliError> {
+    let added: usize = moves.iter().map(|it| it.adding.len()).sum();
+    let copied: Option<u64> = moves.iter().map(|it| it.bytes_copied).sum();
+    warn((0 < added).then(|| {
+        let size = copied.map_or_else(|| "of unknown size".to_owned(), |it| format!("with {}", bytes(it)));
+        format!("this deletes {} {size}", counted(added, "added replica"))
+    }));
+    let offline = session.execute(|client, deadline| {
+        Ok(offline_nodes(client, &Layout::fetch_all(client, deadline)?, deadline))
+    })?;
+    let kept: BTreeSet<i32> =
+        moves.iter().flat_map(|it| &it.removing).filter(|it| offline.contains(it)).copied().collect();
+    warn((!kept.is_empty()).then(|| {
+        format!(
+            "the replicas on the offline {} are not replaced, so their partitions stay under-replicated",
+            name_nodes(kept)
+        )
+    }));
+    Ok(())
+}
+
 fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, CliError> {
     let mut found = session.execute(reassignments)?;
     found.retain(|it| arguments.all || arguments.topics.contains(&it.topic));
@@ -94,6 +118,7 @@ fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, Cl
     }
     let cancellations = found.iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None));
     let cancellations: BTreeMap<TopicPartition, Option<Vec<i32>>> = cancellations.collect();
+    warn_about_cancellations(session, &found)?;
     let plan = Plan { table: table(&found), changes: found, deletes: Vec::new() };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| reassign(client, &cancellations, deadline))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_admin::{AdminError, SetAside, counted, lost_rack, member_nodes, remove_node};
+use chronik_admin::{AdminError, SetAside, counted, member_nodes, removal_consequences, remove_node};
 use chronik_client::Deadline;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -12,7 +12,7 @@ use crate::clock::now;
 use crate::completion::nodes;
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
-use crate::output::note;
+use crate::output::{bytes, note, warn};
 use crate::session::Session;
 
 /// The interval between progress polls.
@@ -49,14 +49,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let node = arguments.node;
     // Validate first, so that every obstacle is reported before the confirmation prompt.
     session.execute(|client, deadline| remove_node(client, node, true, deadline))?;
-    if let Some(rack) = session.execute(|client, deadline| lost_rack(client, node, deadline))? {
-        note(&format!("node {node} is the last active node in rack {rack}: replicas will span fewer racks"));
-    }
-    // Kafka, earlier releases and offline nodes list nothing, which must not prevent the removal.
-    let set_aside = session.execute(|client, deadline| SetAside::list(client, None, Some(node), deadline));
-    super::set_aside::warn_about(set_aside.unwrap_or_default().files.iter(), "do not move to other nodes");
     let mut found = session.execute(member_nodes)?;
+    warn(removal_consequences(&session.connect()?, &found, node));
     found.retain(|member| member.node == node);
+    // A node that has never registered, or is only a controller, has no records.
+    if found.iter().any(|member| member.address.is_some() && !member.is_controller_only) {
+        warn_about_stranded_records(session, node);
+    }
     let table = table(&found);
     let plan = Plan { changes: found, table, deletes: vec![format!("node {node}")] };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
@@ -69,6 +68,24 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
         wait(session, node)
     })
+}
+
+/// Warns about the node's records that belong to no replica. A failure to list them must not prevent the removal.
+fn warn_about_stranded_records(session: &mut Session, node: i32) {
+    const CONSEQUENCE: &str = "do not move to other nodes";
+    let listed = session.execute(|client, deadline| SetAside::list(client, None, Some(node), deadline));
+    let SetAside { files, stray_directories, missing, .. } =
+        listed.unwrap_or_else(|error| SetAside { missing: vec![error.to_string()], ..SetAside::default() });
+    super::set_aside::warn_about(files.iter(), CONSEQUENCE);
+    warn(stray_directories.iter().map(|it| {
+        format!("the records in the stray directory {} ({}) {CONSEQUENCE}", it.path, bytes(it.size_bytes))
+    }));
+    warn(missing.first().map(|reason| {
+        format!(
+            "cannot tell whether the node has set-aside records or stray directories, which {CONSEQUENCE}: {reason}; \
+             keep its disk if you may need them"
+        )
+    }));
 }
 
 /// Waits until the node has left the cluster and prints progress. Retries while the cluster is unreachable.

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    Layout, Resource, add_partitions, alter_configs, describe_topics, plan_replication_factor, reassign,
-    review_configs, validate_reassignments,
+    Layout, Resource, add_partitions, alter_configs, config_consequences, describe_topics,
+    plan_replication_factor, reassign, replica_consequences, review_configs, validate_reassignments,
 };
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use super::topic_delete::existing;
+use crate::clock::now;
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -18,13 +19,15 @@ use crate::output::{Table, dash, note, warn};
 use crate::session::Session;
 use crate::settings::{format_value, split, take_count};
 
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+
 /// Change the settings, partition count or replication factor of topics.
 #[derive(Debug, Args)]
 #[command(
     after_help = "SETTING= without a value restores the cluster default. If the replication factor changes, existing \
      replicas stay in place as far as possible. New replicas go to racks without one first, then to the nodes \
-     with the fewest replicas.\n\nExamples:\n  chronik topic alter orders retention=14d --yes\n  chronik \
-     topic alter orders clicks partitions=24 --dry-run"
+     with the fewest replicas. Warnings say which records and replicas the change deletes.\n\nExamples:\n  \
+     chronik topic alter orders retention=14d --yes\n  chronik topic alter orders clicks partitions=24 --dry-run"
 )]
 pub(crate) struct Arguments {
     /// Name the topics and the changes to apply to each: SETTING=VALUE, partitions=N or replicas=N.
@@ -101,6 +104,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
     }
 
+    let min_in_sync =
+        changes.iter().find(|it| it.0 == MIN_IN_SYNC).and_then(|it| it.1.as_ref()?.parse().ok());
     // This runs as a dry run first, so that an invalid value fails before the prompt and before any change is applied.
     let apply = |session: &mut Session, validate_only: bool| {
         session.execute(|client, deadline| {
@@ -126,6 +131,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                 }
                 if !targets.is_empty() && validate_only {
                     validate_reassignments(client, &targets, deadline)?;
+                    warnings.extend(replica_consequences(client, &layout, &targets, min_in_sync, deadline));
                 } else if !targets.is_empty() {
                     reassign(client, &targets, deadline)?;
                     note("reassignment started; follow it with 'chronik move list --watch'");
@@ -136,5 +142,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         })
     };
     apply(session, true)?;
+    let altered = topics.iter().map(|topic| {
+        // `replica_consequences` has compared the minimum with the new replication factor.
+        let is_resized = replicas.is_some_and(|count| count != topic.replica_count);
+        let others = changes.iter().filter(|(name, _)| !(is_resized && name == MIN_IN_SYNC));
+        (Resource::Topic(topic.topic.clone()), others.cloned().collect())
+    });
+    let altered: Vec<_> = altered.collect();
+    warn(session.execute(|client, deadline| Ok(config_consequences(client, &altered, now(), deadline)))?);
     arguments.confirmation.confirm_and_apply(session, &plan, |session| apply(session, false))
 }

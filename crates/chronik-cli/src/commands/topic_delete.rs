@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use chronik_admin::{Layout, Snapshot, check_topic_deletion, delete_topics, managed_topics};
+use chronik_admin::{
+    Layout, Snapshot, check_topic_deletion, delete_topics, managed_topics, name_nodes, offline_nodes,
+};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -11,7 +13,7 @@ use super::topic_list;
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
-use crate::output::note;
+use crate::output::{note, warn};
 use crate::session::Session;
 
 /// Delete topics and their records, after showing their size and consumer groups.
@@ -69,6 +71,18 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     super::table::note_kept_rows(session, &names, "drop")?;
     let set_aside = snapshot.set_aside.iter().filter(|file| selected.contains(&file.topic));
     super::set_aside::warn_about(set_aside, "are deleted with their topic");
+    let uncounted = topics.iter().filter(|topic| topic.record_count.is_none());
+    warn(uncounted.map(|it| format!("cannot count the records of {}; all of them are deleted", it.topic)));
+    warn(snapshot.groups.missing.first().map(|reason| format!("more groups may be affected: {reason}")));
+    let offline =
+        session.execute(|client, deadline| Ok(offline_nodes(client, &snapshot.layout, deadline)))?;
+    warn((!offline.is_empty()).then(|| {
+        format!(
+            "the plan cannot show the replicas and set-aside records of these topics on the offline {}; they are deleted \
+             too, and may have records that no other node has",
+            name_nodes(offline)
+        )
+    }));
     let plan = Plan { table: topic_list::table(&topics), changes: topics, deletes: names };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| delete_topics(client, &plan.deletes, deadline))

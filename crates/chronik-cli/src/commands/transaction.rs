@@ -16,7 +16,7 @@ use crate::clock::now;
 use crate::completion::transactions;
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash, ids};
+use crate::output::{Table, dash, ids, warn};
 use crate::session::Session;
 
 /// Kafka's transaction states.
@@ -168,6 +168,12 @@ fn terminate(
     transaction: &Transaction,
     confirmation: Confirmation,
 ) -> Result<Exit, CliError> {
+    if transaction.state == "Ongoing" {
+        let aborted = transaction.topics.iter().map(|it| (&it.topic, ids(&it.partitions)));
+        warn(aborted.map(|(topic, partitions)| {
+            format!("this aborts the transaction's records in {topic}, partitions {partitions}")
+        }));
+    }
     let table = table(std::slice::from_ref(transaction));
     let plan =
         Plan { changes: vec![transaction], table, deletes: vec![transaction.transactional_id.clone()] };

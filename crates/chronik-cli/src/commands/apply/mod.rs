@@ -16,6 +16,7 @@ use serde::Serialize;
 
 use super::immediate::{Immediate, acl_outcome};
 use super::password;
+use crate::clock::now;
 use crate::error::{CliError, Exit};
 use crate::output::{Table, note, warn};
 use crate::session::Session;
@@ -74,7 +75,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
     let cluster = session.cluster_name()?;
     let (client, timeout) = (session.connect()?, session.timeout());
-    let mut plan = ApplyPlan::new(&client, &declared, timeout)
+    let mut plan = ApplyPlan::new(&client, &declared, now(), timeout)
         .map_err(|error| failure(session, &name, error, UNCHANGED))?;
     warn(plan.warnings().map(str::to_owned));
     for text in plan.notes() {
