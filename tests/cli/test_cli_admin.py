@@ -423,7 +423,8 @@ def test_live_transaction_is_shown_and_can_only_be_terminated_as_a_whole(secured
     error = tool.error_text("txn", "abort", "--topic", topic, "--partition", "0", "--start-offset", "3", "--yes")
     assert f"terminate {name}" in error, error
     assert "does not exist" in tool.error_text("txn", "terminate", f"{name}-unknown", "--yes")
-    tool.text("txn", "terminate", name, "--dry-run")
+    plan = tool.run("txn", "terminate", name, "--dry-run")
+    assert plan.returncode == 0 and f"aborts the transaction's records in {topic}" in plan.stderr.decode(), plan
     expect("the last stable offset", secured.stable_offset(topic), 3)
     tool.text("txn", "forceTerminateTransaction", "--transactionalId", name, "--yes")
     becomes("the last stable offset", lambda: secured.stable_offset(topic), 5)

@@ -121,6 +121,8 @@ def test_source_restored_from_a_backup_stops_the_mirror_until_resume_truncate(
 
     link.tool.run(*link.words("resume", "orders"))
     expect_stopped(link, "orders", kept, "--truncate")
+    plan = link.tool.run(*link.words("resume", "orders", "--truncate", "--dry-run"))
+    assert b"deletes the records of orders" in plan.stderr, plan
     expect("resume is applied", link.json("resume", "orders", "--truncate")["is_applied"], True)
     link.sync()
     expect_same_records(source, destination, "orders")
