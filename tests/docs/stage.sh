@@ -146,6 +146,21 @@ has_all_records() { chronik consume orders --from start | diff - <(seq 100); }
 # Check that the data directory of node N holds those records.
 node_has_all_records() { [ "$(chronik log dump ".cache/cluster/node-$1/orders-0" --format json | wc -l)" = 100 ]; }
 
+# Run `doctor --strict`, which may only warn that this directory is in memory.
+doctor_finds_only_tmpfs() {
+    chronik doctor --strict >doctor.log || [ $? = 10 ]
+    cat doctor.log
+    awk '/^[!x] / && !/tmpfs/ { exit 1 }' doctor.log
+}
+
+# Stop node N, and check that those records are readable and that each partition accepts another.
+survives_without() {
+    local partition
+    scripts/cluster stop "$1"
+    await has_all_records
+    for partition in 0 1 2; do await chronik produce orders more -p $partition; done
+}
+
 # Start a separate node at port 19092, or restart it. Its process id is in source_pid.
 start_source_node() {
     background "exec chronik-server --kafka-port 19092 --data-dir source"
@@ -174,9 +189,10 @@ lose_disks() {
     for node in "$@"; do rm -r ".cache/cluster/node-$node"; done
 }
 
-# Create a self-signed certificate NAME.pem with the key NAME.key.
+# Create a self-signed certificate NAME.pem with the key NAME.key. Further arguments go to openssl.
 certificate() {
-    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$1.key" -out "$1.pem" -subj "/CN=$1"
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$1.key" -out "$1.pem" -subj "/CN=$1" \
+        "${@:2}"
 }
 
 # Check that the node at port 9092 presents the certificate NAME.pem.
