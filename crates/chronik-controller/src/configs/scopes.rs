@@ -76,7 +76,9 @@ fn check_listed_nodes(image: &MetadataImage, name: &str, list: &str) -> Result<(
         }
         NODES_JOINING_CONFIG => {
             let listed = joining(image);
-            let is_known = |node| image.broker(node).is_some() || listed.contains(&node);
+            let is_known = |node| {
+                image.member(node).is_some() || image.registration(node).is_some() || listed.contains(&node)
+            };
             ("give replicas to", nodes.find(|node| !is_known(*node)))
         }
         _ => return Ok(()),
