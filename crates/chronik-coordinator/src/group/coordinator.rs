@@ -166,6 +166,7 @@ impl Coordinator for GroupCoordinator {
             }
         }
         for group in self.modern.iter_mut() {
+            group.unwritten_mut().timed_out_at = group.assignment_timestamp().filter(|_| group.is_empty());
             group.start(&mut env);
         }
         for id in self.group_writes.keys().cloned().collect::<Vec<_>>() {
@@ -547,7 +548,7 @@ impl GroupCoordinator {
         fx: &mut Effects,
     ) {
         let Some(group) = self.modern.get_mut(id) else { return };
-        group.unwritten_mut().timed_out_at = Some(now.monotonic);
+        group.unwritten_mut().timed_out_at = Some(now.wall);
         match group.group_type() {
             GroupType::Consumer => self.expire_consumer(now, id, member, reason, fx),
             GroupType::Share => self.expire_share_member(now, id, &member, reason, fx),

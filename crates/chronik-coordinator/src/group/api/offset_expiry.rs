@@ -67,10 +67,11 @@ impl GroupCoordinator {
         for group in with_offsets.filter(|group| !self.has_uncommitted_changes(group.id())) {
             let has_no_offsets = self.collect_expired(now.wall, group.id(), &mut offsets);
             // A member that returns to a deleted group gets `GROUP_ID_NOT_FOUND`, which is fatal for it.
-            let retention_ms = self.config.offsets_retention_ms().unsigned_abs();
+            let retention_ms = self.config.offsets_retention_ms();
             let unwritten = group.unwritten();
-            let may_return =
-                unwritten.timed_out_at.is_some_and(|at| now.monotonic.since_ms(at) < retention_ms);
+            let may_return = unwritten
+                .timed_out_at
+                .is_some_and(|at| now.wall.get().saturating_sub(at.get()) < retention_ms);
             if has_no_offsets && group.is_empty() && !may_return && unwritten.tombstone_write.is_none() {
                 groups.push(Arc::clone(group.id()));
             }

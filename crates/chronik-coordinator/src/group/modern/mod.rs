@@ -82,8 +82,9 @@ pub(crate) struct Unwritten {
     pub(crate) keys: BTreeSet<Key>,
     /// The uncommitted write that deletes the group, unless the group is used again first.
     pub(crate) tombstone_write: Option<WriteId>,
-    /// When a member last timed out. It may still be running.
-    pub(crate) timed_out_at: Option<MonotonicMs>,
+    /// When a member last timed out, and may still be running. The cause of a loaded group's last rebalance is unknown, so
+    /// that counts too.
+    pub(crate) timed_out_at: Option<TimestampMs>,
 }
 
 /// The operations that the coordinator applies to a group without knowing its type.

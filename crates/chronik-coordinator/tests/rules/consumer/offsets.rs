@@ -176,7 +176,9 @@ fn offsets_of_unsubscribed_topics_expire_and_then_the_empty_group() {
 fn a_group_without_offsets_stays_for_a_retention_after_its_member_has_timed_out() {
     let mut group = Group::new();
     group.call(&join("a")).unwrap();
-    group.advance(6 * DAY_MS);
+    group.advance(3 * DAY_MS);
+    group.assert_survives_failover();
+    group.advance(3 * DAY_MS);
     assert_eq!(group.call(&beat("a", 2)), Err(ErrorCode::UnknownMemberId));
     group.advance(2 * DAY_MS);
     assert_eq!(group.listed(), None);
