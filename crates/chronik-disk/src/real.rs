@@ -220,7 +220,16 @@ impl Disk for RealDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         // The parent of a bare relative name is the empty path.
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-        File::open(path)?.sync_all()
+        File::open(path)?.sync_all().map_err(|error| match Errno::from_io_error(&error) {
+            Some(Errno::INVAL | Errno::NOTSUP | Errno::NOSYS) => io::Error::new(
+                io::ErrorKind::Unsupported,
+                format!(
+                    "the file system cannot sync directories ({error}), so a crash could lose files; choose a directory \
+                     on a local file system such as XFS or ext4"
+                ),
+            ),
+            Some(_) | None => error,
+        })
     }
 
     #[cfg(target_os = "linux")]
