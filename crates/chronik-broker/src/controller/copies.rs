@@ -63,8 +63,9 @@ impl Controller {
     pub(super) fn skip_ids_of_original(&self) -> Option<Command> {
         (self.copies.is_copy && !self.has_registered.load(Ordering::Acquire)).then(|| {
             tracing::warn!(
-                "The data directory is a copy, so the cluster skips the producer ids and schema ids that its original \
-                 may have issued"
+                "The data directory is a copy, or its file system has changed its inode numbers, as some network and FUSE \
+                 mounts do. The cluster skips the producer ids and schema ids that an original may have issued; records \
+                 are not affected"
             );
             let position = copy_position(&self.cluster.metadata.image());
             let next_producer_id = next_producer_id(position, self.cluster.clock.now().wall);
