@@ -37,7 +37,13 @@ pub(crate) fn read_text(path: &Path) -> Option<String> {
 
 /// The memory limit of this process's control group.
 pub(crate) fn cgroup_memory_limit() -> Option<u64> {
-    cgroup_limit(read_text, "memory", ["memory.max", "memory.limit_in_bytes"])
+    memory_limit(read_text)
+}
+
+/// The lower of the limit at which the process is killed, and the one at which it is throttled. Only cgroup v2 has both.
+fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit = |file| cgroup_limit(&read, "memory", [file, "memory.limit_in_bytes"]);
+    ["memory.max", "memory.high"].into_iter().filter_map(limit).min()
 }
 
 /// The lowest limit of this process's cgroup and its ancestors. `new` is the limit's file name in cgroup v2, and `old`
@@ -195,6 +201,20 @@ mod tests {
         assert_eq!(limit("0::/\n", &[("new", "9\n")]), Some(9));
         assert_eq!(limit("4:memory:/docker/1\n", &[("memory/old", "5\n")]), Some(5));
         assert_eq!(limit("4:memory:/\n", &[("memory/old", "9223372036854771712\n")]), None);
+    }
+
+    #[test]
+    fn memory_limit_is_the_lower_of_high_and_max() {
+        for (max, high, expected) in
+            [("max", "7", Some(7)), ("9", "7", Some(7)), ("5", "7", Some(5)), ("max", "max", None)]
+        {
+            let read = |path: &Path| match path.file_name()?.to_str()? {
+                "memory.max" => Some(max.to_owned()),
+                "memory.high" => Some(high.to_owned()),
+                _ => Some("0::/a\n".to_owned()),
+            };
+            assert_eq!(memory_limit(read), expected, "{max} {high}");
+        }
     }
 
     #[test]
