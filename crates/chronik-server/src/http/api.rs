@@ -16,7 +16,7 @@ use hyper::{Method, StatusCode, Uri};
 use serde_json::{Value, json};
 
 use super::console::{self, NO_CONSOLE, respond};
-use super::key::Key;
+use super::key::{Key, is_https};
 use super::login::{Session, audit_reply, audit_route, audit_stream};
 use super::response::respond_json;
 use super::routes::{Routes, get};
@@ -184,9 +184,8 @@ async fn log_in(
     let login = PlainLogin { user: field("user")?.to_owned(), password: field("password")?.into() };
     let session = logins.log_in(caller, login, true).await?;
     let mut response = ok(&json!({ "done": "You are logged in." }));
-    response
-        .headers_mut()
-        .extend(HeaderValue::from_str(&session.key.cookie(caller)).ok().map(|cookie| (SET_COOKIE, cookie)));
+    let cookie = session.key.cookie(caller, is_https(&request.headers));
+    response.headers_mut().extend(HeaderValue::from_str(&cookie).ok().map(|cookie| (SET_COOKIE, cookie)));
     Ok(response)
 }
 

@@ -11,11 +11,11 @@ use hyper::header::{
     LOCATION, ORIGIN, REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
-use hyper::{StatusCode, Uri, Version};
+use hyper::{HeaderMap, StatusCode, Uri, Version};
 use tokio::sync::mpsc;
 
 use super::body::{Events, IsStream};
-use super::key::Key;
+use super::key::{Key, is_https};
 use super::site::Site;
 use super::transport::Caller;
 use super::write_keys;
@@ -45,12 +45,12 @@ pub(super) fn origin(request: &Parts, caller: Caller) -> Origin<'_> {
 }
 
 /// If the URL has the console key, sets it as a cookie and redirects to the URL without it.
-pub(super) fn enter(site: &Site, uri: &Uri, caller: Caller) -> Option<Response> {
+pub(super) fn enter(site: &Site, uri: &Uri, headers: &HeaderMap, caller: Caller) -> Option<Response> {
     let key = Key::in_query(uri.query()?)?;
     if !write_keys::accepts(site, &key) {
         return None;
     }
-    Some(redirect("./", &[key.cookie(caller)]))
+    Some(redirect("./", &[key.cookie(caller, is_https(headers))]))
 }
 
 /// Redirects the browser, and sets cookies.

@@ -5,7 +5,7 @@
 use chronik_admin::hex;
 use chronik_security::{Secret, keyed_hash};
 use hyper::HeaderMap;
-use hyper::header::{COOKIE, HeaderValue};
+use hyper::header::{COOKIE, HeaderValue, ORIGIN};
 
 use super::transport::Caller;
 
@@ -64,9 +64,10 @@ impl Key {
         self.0.as_str().into()
     }
 
-    /// The `Set-Cookie` value for this key. A cookie set over TLS is sent only over TLS.
-    pub(super) fn cookie(&self, caller: Caller) -> String {
-        let secure = if caller.is_encrypted { "; Secure" } else { "" };
+    /// The `Set-Cookie` value for this key. A cookie set over TLS is sent only over TLS. `is_https` is whether the browser
+    /// is known to use TLS, which a proxy may end.
+    pub(super) fn cookie(&self, caller: Caller, is_https: bool) -> String {
+        let secure = if caller.is_encrypted || is_https { "; Secure" } else { "" };
         format!("{}{}; HttpOnly; SameSite=Strict{secure}", cookie_name(caller), self.0)
     }
 
@@ -77,6 +78,19 @@ impl Key {
             .map(|(_, key)| Self::claimed(key));
         keys.take(COOKIES_MAX).collect()
     }
+}
+
+/// Whether the browser says that it has sent a request over TLS, or else a proxy does. The headers need no trust: they
+/// only restrict the sender's own cookie.
+pub(super) fn is_https(headers: &HeaderMap) -> bool {
+    let text = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_ascii_lowercase());
+    let by_proxy = || {
+        text("x-forwarded-proto").is_some_and(|it| it.starts_with("https"))
+            || text("forwarded").is_some_and(|it| it.replace('"', "").contains("proto=https"))
+    };
+    text(ORIGIN.as_str())
+        .filter(|origin| origin.starts_with("http"))
+        .map_or_else(by_proxy, |origin| origin.starts_with("https:"))
 }
 
 /// The cookies whose names have this prefix, as the rest of the name and the value. Those of the domain's other
@@ -103,6 +117,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn scheme_is_that_of_the_origin_or_else_of_the_proxy() {
+        for (headers, expected) in [
+            (&[("origin", "https://kafka.example")][..], true),
+            (&[("origin", "http://10.0.0.1:9644"), ("x-forwarded-proto", "https")], false),
+            (&[("x-forwarded-proto", "HTTPS, http")], true),
+            (&[("forwarded", "for=10.0.0.7;proto=\"https\"")], true),
+            (&[], false),
+        ] {
+            let map =
+                headers.iter().map(|(name, text)| (name.parse().unwrap(), text.parse().unwrap())).collect();
+            assert_eq!(is_https(&map), expected, "{headers:?}");
+        }
+    }
+
+    #[test]
     fn keys_are_read_from_the_cookies_of_any_port_with_the_same_transport() {
         let (key, other) = (Key::generate().unwrap(), Key::generate().unwrap());
         assert_ne!(key.digest(), other.digest());
@@ -114,7 +143,8 @@ mod tests {
             is_encrypted,
             is_node: false,
         };
-        let cookies = format!("a=b; {}; {}", key.cookie(at(9645, false)), other.cookie(at(9644, true)));
+        let cookies =
+            format!("a=b; {}; {}", key.cookie(at(9645, false), true), other.cookie(at(9644, true), false));
         let mut headers = HeaderMap::new();
         headers.insert(COOKIE, cookies.parse().unwrap());
         assert_eq!(Key::in_cookies(&headers, at(9644, false)), [key]);

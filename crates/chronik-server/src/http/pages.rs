@@ -28,7 +28,7 @@ async fn index(
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
-    if let Some(response) = console::enter(&site, &uri, caller) {
+    if let Some(response) = console::enter(&site, &uri, &headers, caller) {
         return response;
     }
     let accepts_pages = headers

@@ -101,8 +101,8 @@ impl SignOn {
         let principal = self.provider.authenticate(attempt, code, self.logins.clock).await?;
         let key = self.logins.sign_on(caller, &self.provider, principal).await?;
         // The cookie of a password login has the same path by default, so each replaces the other.
-        let secure = if settings.is_https && !caller.is_encrypted { "; Secure" } else { "" };
-        let session = format!("{}{secure}; Path={}/api/v1", key.cookie(caller), settings.path_prefix);
+        let session =
+            format!("{}; Path={}/api/v1", key.cookie(caller, settings.is_https), settings.path_prefix);
         Ok(redirect(&format!("{}/{page}", settings.console_url), &[session, removed]))
     }
 
