@@ -8,11 +8,11 @@ use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, Signer, SigningKey};
-use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use rustls::{CertificateError, Error, SignatureAlgorithm, SignatureScheme};
 
 use crate::algorithms::{PSS_KEY_SCHEMES, RSASSA_PSS};
 use crate::asn1::{OCTET_STRING, Reader, SEQUENCE};
-use crate::certificate::{Certificate, PublicKey};
+use crate::certificate::{Certificate, IP_ADDRESS, PublicKey};
 use crate::error::{Problem, StoreError};
 use crate::hostname;
 use crate::source::{Content, Source};
@@ -124,6 +124,39 @@ impl Identities {
     pub fn expires_at_s(&self) -> i64 {
         let all = self.0.iter().flat_map(|identity| &identity.cert).filter_map(|der| Certificate::parse(der));
         all.filter_map(|certificate| certificate.not_after_s.try_into().ok()).min().unwrap_or(i64::MAX)
+    }
+
+    /// The time at which the first entry becomes valid, as Unix time.
+    pub fn valid_from_s(&self) -> i64 {
+        self.leaves().filter_map(|leaf| leaf.not_before_s.try_into().ok()).min().unwrap_or(0)
+    }
+
+    /// Whether the extended key usage of any entry allows a server to present it.
+    pub fn suits_a_server(&self) -> bool {
+        self.leaves().any(|leaf| leaf.allows_purpose(SERVER_AUTH))
+    }
+
+    /// Checks that an entry is for `host` or, without one, for any IP address. Otherwise returns the entries' names.
+    pub fn check_host(&self, host: Option<&str>) -> Result<(), Vec<String>> {
+        // Without a host, the comparison only lists the names. A host with an unusual syntax cannot be judged.
+        let Ok(name) = ServerName::try_from(host.unwrap_or("0.0.0.0")) else { return Ok(()) };
+        let mut names = Vec::new();
+        for leaf in self.leaves() {
+            match hostname::verify(&leaf, &name) {
+                Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+                    presented,
+                    ..
+                })) if host.is_some() || leaf.alternative_names(IP_ADDRESS).is_empty() => {
+                    names.extend(presented)
+                }
+                Ok(_) | Err(_) => return Ok(()),
+            }
+        }
+        Err(names)
+    }
+
+    fn leaves(&self) -> impl Iterator<Item = Certificate<'_>> {
+        self.0.iter().filter_map(|identity| Certificate::parse(identity.cert.first()?))
     }
 
     /// Among equally suitable entries, prefers one that is not a CA, and then the one that expires last.

@@ -1,7 +1,7 @@
 //! Reloads a listener's certificate when its files change, so that renewal needs no restart.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_tls::Source;
@@ -19,6 +19,15 @@ const WARNED_BEFORE_S: i64 = 14 * DAY_S;
 /// The interval between expiry warnings.
 const DAY_S: i64 = 86_400;
 
+/// The host that a listener gives its clients, which they compare with its certificate.
+#[derive(Debug)]
+pub struct AdvertisedHost {
+    /// `None` if each client is given the IP address that it connected to.
+    pub host: Option<String>,
+    /// The setting that changes it.
+    pub setting: String,
+}
+
 /// The current TLS configuration of one listener.
 #[derive(Debug)]
 pub struct LiveTls {
@@ -28,6 +37,7 @@ pub struct LiveTls {
     loaded: RwLock<Arc<Loaded>>,
     /// The files have changed, but their new content is unusable.
     is_refused: AtomicBool,
+    advertised: OnceLock<AdvertisedHost>,
 }
 
 impl LiveTls {
@@ -39,7 +49,33 @@ impl LiveTls {
             settings,
             loaded: RwLock::new(loaded),
             is_refused: AtomicBool::new(false),
+            advertised: OnceLock::new(),
         }))
+    }
+
+    /// Warns now, and after each reload, if the clients of this host would refuse the certificate.
+    pub fn serve_as(&self, advertised: AdvertisedHost) {
+        self.advertised.get_or_init(|| advertised);
+        self.warn_if_unsuitable();
+    }
+
+    fn warn_if_unsuitable(&self) {
+        let Some(AdvertisedHost { host, setting }) = self.advertised.get() else { return };
+        let (listener, chain) = (&self.listener, &self.settings.key_store.chain);
+        let identities = Arc::clone(&self.loaded.read().identities);
+        if !identities.suits_a_server() {
+            tracing::warn!(
+                "The certificate of listener {listener} lacks the extended key usage serverAuth: clients refuse it. \
+                 Reissue {chain}"
+            );
+        }
+        let Err(names) = identities.check_host(host.as_deref()) else { return };
+        let names = if names.is_empty() { "no host".to_owned() } else { names.join(", ") };
+        let host = host.as_deref().unwrap_or("the IP address that a client connects to");
+        tracing::warn!(
+            "Listener {listener} advertises {host}, but its certificate is for {names}: clients that verify host names \
+             refuse it. Add that host to {chain}, or advertise one of its names with {setting}"
+        );
     }
 
     /// The configuration for the next connection.
@@ -78,6 +114,7 @@ impl LiveTls {
         self.is_refused.store(loaded.is_err(), Ordering::Relaxed);
         let Some(loaded) = loaded? else { return Ok(false) };
         *self.loaded.write() = Arc::new(loaded);
+        self.warn_if_unsuitable();
         Ok(true)
     }
 
@@ -98,20 +135,22 @@ impl LiveTls {
         Ok(())
     }
 
-    /// Polls the files for as long as the runtime runs.
+    /// Polls the files for as long as the runtime runs. The first warning of the validity is left to the start.
     pub async fn follow(self: Arc<Self>, clock: Clock) {
         let mut last_error = None;
-        let mut warned_at_s = None;
+        let (mut checked_at, mut expires_at_s) = (clock.monotonic(), self.expires_at_s());
         loop {
-            let now_s = clock.now().wall.0 / 1_000;
-            let left_s = self.expires_at_s().saturating_sub(now_s);
-            if left_s < WARNED_BEFORE_S && warned_at_s.is_none_or(|at_s| at_s + DAY_S <= now_s) {
-                warned_at_s = Some(now_s);
-                self.warn(left_s);
-            }
             tokio::time::sleep(Duration::from_millis(POLL_MS)).await;
             let tls = Arc::clone(&self);
             let Ok(outcome) = tokio::task::spawn_blocking(move || tls.reload()).await else { return };
+            // A dynamic config may have reloaded the files too.
+            let current = self.expires_at_s();
+            if current != expires_at_s
+                || DAY_S.unsigned_abs() * 1_000 <= clock.monotonic().since_ms(checked_at)
+            {
+                (checked_at, expires_at_s) = (clock.monotonic(), current);
+                self.warn_of_validity(clock);
+            }
             match outcome {
                 Ok(is_new) => {
                     if is_new {
@@ -120,7 +159,6 @@ impl LiveTls {
                             self.listener,
                             self.settings.key_store.chain
                         );
-                        warned_at_s = None;
                     }
                     last_error = None;
                 }
@@ -135,13 +173,22 @@ impl LiveTls {
         }
     }
 
-    fn warn(&self, left_s: i64) {
+    /// Warns if the certificate is not valid yet, expires soon or has expired.
+    pub fn warn_of_validity(&self, clock: Clock) {
+        let now_s = clock.now().wall.0 / 1_000;
+        let left_s = self.expires_at_s().saturating_sub(now_s);
+        let early_s = self.loaded.read().identities.valid_from_s().saturating_sub(now_s);
         let (listener, chain) = (&self.listener, &self.settings.key_store.chain);
-        if left_s < 0 {
+        if 0 < early_s {
+            tracing::warn!(
+                "The certificate of listener {listener} becomes valid only in {early_s} s: clients refuse it. Check the \
+                 clock, or reissue {chain}"
+            );
+        } else if left_s < 0 {
             tracing::warn!(
                 "The certificate of listener {listener} has expired: clients refuse it. Renew {chain}"
             );
-        } else {
+        } else if left_s < WARNED_BEFORE_S {
             tracing::warn!(
                 "The certificate of listener {listener} expires in {} days: renew {chain}",
                 left_s / DAY_S

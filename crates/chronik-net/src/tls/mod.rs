@@ -12,7 +12,7 @@ mod stream;
 
 pub use files::{ClientAuth, TlsError, TlsSettings};
 pub use kerberos_rules::KerberosRules;
-pub use live::LiveTls;
+pub use live::{AdvertisedHost, LiveTls};
 pub use node_login::{NodeAuthorizer, NodeLogin, NodeUser};
 pub use nodes::is_secret_mismatch;
 pub use nodes::{NodeAuthentication, NodeKeys, admin_password, metrics_token};
