@@ -43,6 +43,7 @@ mod time;
 mod topics;
 mod transactions;
 mod undelete;
+mod units;
 mod update;
 mod upgrade;
 
@@ -121,7 +122,7 @@ pub use tables::{
     catalog_url, find_tables, list_tables, topics_with_tables,
 };
 pub use text::{counted, format_span, parse_integer, shell_quote, similar_name, with_separators};
-pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
+pub use time::{iso_time, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, add_tiers, describe_topics, summarize_topics};
 pub use transactions::{
     ActiveProducer, Transaction, TransactionPartitions, abort_transaction, commit_transaction,
@@ -129,6 +130,7 @@ pub use transactions::{
     terminate_transaction, validate_abort, validate_termination,
 };
 pub use undelete::{DeletedTopicSummary, deleted_topics, undelete_topic};
+pub use units::{Quantity, parse_duration, parse_rate, parse_size, without_units};
 pub use update::{SnapshotUpdate, UpdateScope};
 pub use upgrade::{NodeBuild, Versions, finalize_upgrade};
 

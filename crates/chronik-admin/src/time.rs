@@ -1,4 +1,4 @@
-//! Parses and formats times and durations. Times are shown in UTC, as in the logs.
+//! Parses and formats times. Times are shown in UTC, as in the logs.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use chronik_types::TimestampMs;
 use jiff::civil::{Date, DateTime};
 use jiff::{SignedDuration, Span};
 
-use crate::text::parse_integer;
+use crate::units::parse_duration;
 
 const SECOND_MS: i64 = 1_000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
@@ -39,33 +39,6 @@ fn parts(time: TimestampMs) -> Option<(String, String)> {
     Some((time.date().to_string(), format!("{:.3}", time.time())))
 }
 
-/// Parses a duration such as `30m`, `1h30m`, `7d` or `500ms`, or as the commands print it: `12 days`, `5,000 ms`.
-pub fn parse_duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut sum_ms = 0_u64;
-    while !rest.is_empty() {
-        let digits =
-            rest.len() - rest.trim_start_matches(|char: char| char.is_ascii_digit() || char == ',').len();
-        let (number, after) = rest.split_at(digits);
-        let after = after.strip_prefix(' ').unwrap_or(after);
-        let letters = after.len() - after.trim_start_matches(|char: char| char.is_ascii_alphabetic()).len();
-        let (unit, after) = after.split_at(letters);
-        let unit_ms = match unit {
-            "ms" | "millisecond" | "milliseconds" => 1,
-            "s" | "second" | "seconds" => SECOND_MS,
-            "m" | "min" | "minute" | "minutes" => MINUTE_MS,
-            "h" | "hour" | "hours" => HOUR_MS,
-            "d" | "day" | "days" => DAY_MS,
-            "w" => 7 * DAY_MS,
-            _ => return None,
-        };
-        let ms = parse_integer::<u64>(number)?.checked_mul(unit_ms.unsigned_abs())?;
-        sum_ms = sum_ms.checked_add(ms)?;
-        rest = after;
-    }
-    (!text.is_empty()).then(|| Duration::from_millis(sum_ms))
-}
-
 /// Parses an ISO 8601 duration such as `PT1H30M` or `P7D`. A day has 24 hours.
 fn parse_iso_duration(text: &str) -> Option<Duration> {
     let span: Span = Some(text).filter(|text| text.starts_with(['P', 'p']))?.parse().ok()?;
@@ -91,7 +64,7 @@ pub fn parse_timestamp(text: &str, now: TimestampMs) -> Option<TimestampMs> {
         return parse_epoch_ms(digits);
     }
     let ago = text.strip_prefix('-').or_else(|| text.strip_suffix(" ago")).unwrap_or(text);
-    if let Some(span) = parse_duration(ago).or_else(|| parse_iso_duration(ago)) {
+    if let Some(span) = parse_duration(ago).ok().or_else(|| parse_iso_duration(ago)) {
         let ago_ms = i64::try_from(span.as_millis()).ok()?;
         return Some(TimestampMs(now.0.saturating_sub(ago_ms).max(0)));
     }
@@ -218,23 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn durations_require_units() {
-        assert_eq!(parse_duration("5m"), Some(Duration::from_mins(5)));
-        assert_eq!(parse_duration("1d12h"), Some(Duration::from_hours(36)));
-        for wrong in ["", "5", "m5", "-5m", "5 ", "1,5h", "5 months", "99999999999999999999s"] {
-            assert_eq!(parse_duration(wrong), None, "{wrong}");
-        }
-    }
-
-    #[test]
     fn printed_durations_are_parsed() {
         for unit_ms in [1, SECOND_MS, MINUTE_MS, HOUR_MS, DAY_MS, 1_000 * DAY_MS] {
             for ms in [unit_ms, 12 * unit_ms] {
                 let text = crate::text::format_duration(ms);
-                assert_eq!(parse_duration(&text), Some(Duration::from_millis(ms.unsigned_abs())), "{text}");
+                assert_eq!(parse_duration(&text), Ok(Duration::from_millis(ms.unsigned_abs())), "{text}");
             }
         }
-        assert_eq!(parse_duration("5,000 ms"), Some(Duration::from_secs(5)));
+        assert_eq!(parse_duration("5,000 ms"), Ok(Duration::from_secs(5)));
         assert_eq!(parse_timestamp("2 hours ago", NOW), Some(TimestampMs(NOW.0 - 2 * HOUR_MS)));
     }
 }

@@ -211,7 +211,7 @@ pub(crate) enum ClusterCommand {
 
 /// Parses a duration argument.
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a duration such as 30s, 5m or 2h".to_owned())
+    parse_duration(text)
 }
 
 /// Parses an offset or a count, also with the separators that the commands print.

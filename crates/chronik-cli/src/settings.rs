@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_admin::{parse_duration, parse_integer};
+use chronik_admin::{parse_integer, parse_size, without_units};
 
 use crate::output::note;
 
@@ -51,24 +51,30 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
     if let Some(notice) = missing_unit_notice(name, value) {
         note(&notice);
     }
-    let name = match name {
-        "retention" if parse_size(value).is_some() => "retention.bytes",
-        name => full_name(name),
+    let (name, number) = match name {
+        "retention" => retention(value),
+        name => (name, without_units(name, value)),
     };
-    let number = match name.rsplit('.').next() {
-        Some("ms") => parse_duration(value).map(|span| span.as_millis().to_string()),
-        Some("bytes") => parse_size(value).map(|bytes| bytes.to_string()),
-        Some("size") if name.ends_with(".buffer.size") => parse_size(value).map(|bytes| bytes.to_string()),
-        Some(_) if name.ends_with(".throttled.rate") || name.ends_with(".bytes.per.second") => {
-            parse_size(value.strip_suffix("/s").unwrap_or(value)).map(|bytes| bytes.to_string())
+    let number = number.map_err(|cause| format!("invalid value '{value}' for {name}: {cause}"))?;
+    Ok((name.to_owned(), Some(number)))
+}
+
+/// Converts the short setting `retention`, which is a duration or a size, and returns Kafka's name for it.
+fn retention(value: &str) -> (&'static str, Result<String, String>) {
+    // `30m` is a duration. `6M` may be meant as months, and would delete nearly everything as a size.
+    if value.ends_with('M') && parse_size(value).is_ok() {
+        let remedy = "the unit M is ambiguous; write min for minutes, mo for months, or MB for megabytes";
+        return ("retention", Err(remedy.to_owned()));
+    }
+    match without_units("retention.ms", value) {
+        Err(_) if parse_size(value).is_ok() && !value.ends_with('m') => {
+            ("retention.bytes", without_units("retention.bytes", value))
         }
-        Some(_) | None => None,
-    };
-    let is_quantity =
-        matches!(name.rsplit('.').next(), Some("ms" | "bytes" | "messages")) && value.contains(',');
-    let number =
-        number.or_else(|| parse_integer::<i64>(value).filter(|_| is_quantity).map(|it| it.to_string()));
-    Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
+        Err(cause) => {
+            ("retention", Err(format!("{cause}; a size such as 10GB limits retention.bytes instead")))
+        }
+        ms @ Ok(_) => ("retention.ms", ms),
+    }
 }
 
 /// Explains a duration without a unit that is probably not meant as milliseconds: the name does not say so, or it is a
@@ -97,27 +103,6 @@ pub(crate) fn format_value(name: &str, value: &str) -> String {
     unit.unwrap_or_else(|| value.to_owned())
 }
 
-/// Parses a size such as `10GB`, `512 MiB` or `5.9 MB`.
-pub(crate) fn parse_size(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic() || char == ' ');
-    let factor: u64 = match text.get(digits.len()..)?.trim() {
-        "B" => 1,
-        "kB" | "KB" => 1_000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        "TB" => 1_000_000_000_000,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        "TiB" => 1 << 40,
-        _ => return None,
-    };
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
-    let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let fraction = fraction.parse::<u64>().ok()?.checked_mul(factor)? / scale;
-    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(fraction)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -130,6 +115,11 @@ mod tests {
         check("retention=30d", "retention.ms", Some("2592000000"));
         check("retention=10GB", "retention.bytes", Some("10000000000"));
         check("retention=5.9 MB", "retention.bytes", Some("5900000"));
+        check("retention=30m", "retention.ms", Some("1800000"));
+        check("retention=1y", "retention.ms", Some("31536000000"));
+        check("retention=10G", "retention.bytes", Some("10737418240"));
+        assert!(parse("retention=6M").unwrap_err().contains("ambiguous"));
+        assert!(parse("retention=soon").unwrap_err().contains("the units ms, s"));
         check("retention.ms=1,500", "retention.ms", Some("1500"));
         check("retention.ms=-1", "retention.ms", Some("-1"));
         check("segment.bytes=64MiB", "segment.bytes", Some("67108864"));

@@ -99,6 +99,12 @@ impl Context {
                     None => format!("Reset {name} of {topic} to the cluster default."),
                 };
                 let resource = Resource::Topic(topic.to_owned());
+                let convert = |text: String| {
+                    chronik_admin::without_units(&name, text.trim()).map_err(|cause| {
+                        AdminError::Invalid(format!("invalid value '{text}' for {name}: {cause}"))
+                    })
+                };
+                let value = value.map(convert).transpose()?;
                 let changes = [(name, value)];
                 let review = review_configs(client, &resource, &changes, deadline)?;
                 alter_configs(client, &resource, &changes, false, deadline)?;

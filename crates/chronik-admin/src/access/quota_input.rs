@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use chronik_security::CONNECTION_RATE;
 
 use super::{QuotaEntity, QuotaEntityType, is_same_name};
+use crate::units::parse_rate;
 
 /// Kafka's quota keys, each with its short names.
 const KEYS: [(&str, &[&str]); 5] = [
@@ -14,7 +15,7 @@ const KEYS: [(&str, &[&str]); 5] = [
     ("controller_mutation_rate", &["mutations", "mutation"]),
     ("connection_creation_rate", &["connections", "connection"]),
 ];
-/// Size units, largest first.
+/// The units in which rates are shown, largest first.
 const UNITS: [(&str, f64); 7] = [
     ("GiB", 1_073_741_824.0),
     ("GB", 1e9),
@@ -68,10 +69,12 @@ pub fn parse_quota(key: &str, text: &str) -> Result<f64, String> {
     let digits = amount.trim_end_matches(|char: char| char.is_ascii_alphabetic() || "% ".contains(char));
     let unit = amount.get(digits.len()..).unwrap_or_default().trim();
     let (factor, example) = if is_byte_rate(key) {
-        // `Mb` means megabits, so only all-lowercase units may end in `b`.
-        let is_bits = unit.ends_with('b') && unit != unit.to_ascii_lowercase();
-        let found = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit) && !is_bits);
-        (found.map(|(_, factor)| *factor), "bytes per second, such as 1048576, 10MB or 512KiB")
+        // Kafka's quotas are doubles, so only the unit is parsed as a rate.
+        let factor = (!unit.is_empty()).then(|| parse_rate(&format!("1{unit}"))).transpose();
+        let factor = factor.map_err(|cause| format!("invalid {key} '{text}': {cause}"))?;
+        #[expect(clippy::cast_precision_loss, reason = "every unit is below 2^53")]
+        let factor = factor.map(|bytes| bytes as f64);
+        (factor, "bytes per second, such as 1048576, 10MB or 512KiB")
     } else if key == "request_percentage" {
         ((unit == "%").then_some(1.0), "a percentage of one thread, such as 50%")
     } else {

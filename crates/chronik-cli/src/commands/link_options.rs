@@ -15,7 +15,7 @@ use super::name_patterns;
 use crate::confirm::Confirmation;
 use crate::error::CliError;
 use crate::output::note;
-use crate::settings::{self, Change, parse_size};
+use crate::settings::{self, Change};
 use crate::text_file;
 
 /// What a link copies, from where, and how fast.
@@ -118,9 +118,7 @@ fn regex(text: &str) -> Result<String, String> {
 }
 
 fn rate(text: &str) -> Result<u64, String> {
-    let size = text.strip_suffix("/s").unwrap_or(text);
-    let bytes = size.parse().ok().or_else(|| parse_size(size));
-    bytes.ok_or_else(|| "expected a size such as 50MB or 512KiB, or 0 for no limit".to_owned())
+    text.strip_suffix("/s").unwrap_or(text).parse().or_else(|_| chronik_admin::parse_rate(text))
 }
 
 #[cfg(test)]

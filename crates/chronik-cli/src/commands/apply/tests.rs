@@ -55,7 +55,7 @@ fn errors_name_the_line_and_no_password() {
         ("acls:\n- principal: a\n  operations: write\n  group: g", 4, "does not apply"),
         ("acls:\n- principal: a\n  operations: all\n  cluster: no", 4, "false or true"),
         ("acls:\n- principal: a\n  operations: all\n  host: ::ffff:10.0.0.0/104", 4, "IPv4"),
-        ("quotas:\n- user: a\n  produce: 10Mb", 3, "bytes per second"),
+        ("quotas:\n- user: a\n  produce: 10Mb", 3, "may mean bits"),
         ("quotas:\n- user:\n  produce: 1MB", 2, "missing"),
         ("quotas:\n- {ip: '::1', connections: 1}\n- {ip: '0::1', connections: 2}", 3, "line 2"),
     ] {
