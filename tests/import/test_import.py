@@ -142,7 +142,9 @@ def test_import_survives_a_signal_at_each_step(site: Site, schemas: Schemas, ste
     site.chronik.start()
     assert_serves(site, schemas, expected)
     expect("Kafka's files", site.kafkas_files(), before)
-    expect("warnings", [line for line in site.chronik.log_tail(1000).splitlines() if " WARN " in line], [])
+    warnings = [line for line in site.chronik.log_tail(1000).splitlines() if " WARN " in line]
+    # The site's count of partitions differs on purpose.
+    expect("warnings", [line for line in warnings if "offsets.topic.num.partitions" not in line], [])
 
 
 def test_unfinished_copy_is_discarded_and_an_unmarked_one_is_kept(site: Site, schemas: Schemas) -> None:

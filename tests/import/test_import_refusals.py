@@ -159,3 +159,15 @@ def test_too_small_disk_is_refused_until_it_is_enlarged(site: Site, schemas: Sch
         site.chronik.start()
         assert_serves(site, schemas, expected)
         site.chronik.kill()
+
+
+def test_check_plans_the_import_without_making_it(site: Site) -> None:
+    site.load("stopped")
+    before = sorted(site.volume.rglob("*"))
+    assert "0 errors" in site.chronik.run("check")
+    site.chronik.configs = {"cluster.id": "another"}
+    assert f"set cluster.id to '{CLUSTER_ID}'" in site.chronik.run("check", code=1)
+    assert sorted(site.volume.rglob("*")) == before
+    site.chronik.configs = {}
+    site.chronik.start()
+    assert "0 errors" in site.chronik.run("check")

@@ -49,7 +49,7 @@ SERVER = [
     ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["import", "metrics", "threads"],
     ["http", "link_client", "peers", "publisher", "replica_client"],
-    ["directory_checks", "listeners"],
+    ["directory_checks", "listeners", "metadata_log"],
     ["process"],
     ["node"],
 ]

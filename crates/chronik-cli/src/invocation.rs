@@ -12,8 +12,8 @@ use crate::kafka_tools::is_kafka_tool;
 /// The program name that selects the CLI.
 const TOOL: &str = "chronik";
 /// Subcommands that the node's own argument parser handles.
-const NODE_SUBCOMMANDS: [&str; 6] =
-    ["health", "quorum", "forget-kafka", "client-properties", "config-docs", "data-dir"];
+const NODE_SUBCOMMANDS: [&str; 7] =
+    ["check", "health", "quorum", "forget-kafka", "client-properties", "config-docs", "data-dir"];
 /// The subcommand that runs a node under either program name.
 const SERVER: &str = "server";
 

@@ -8,19 +8,24 @@
 //! | [`create`] | Once the ports are bound, so that a port conflict leaves no directory behind |
 //! | [`check_metadata`] | Once the metadata log is locked and replayed, before the logs are recovered |
 //! | [`record_ids`] | Once the node is ready, before it serves |
+//!
+//! `chronik-server check` makes them too, except for the probe and the last. With [`Mode::Check`] they must not write.
 
 use std::error::Error;
 use std::path::PathBuf;
 
 use chronik_identity::is_same_cluster_id;
-use chronik_metadata::{MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
+use chronik_metadata::{
+    MetadataImage, MetadataLog as _, OFFSETS_TOPIC, Roles, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+    reported_cluster_id,
+};
 use chronik_raft::RaftHandle;
 use chronik_remote::Store;
 
 use crate::config::{Config, Directory};
 use crate::data_dir::directories::Directories;
 use crate::data_dir::volumes::Volumes;
-use crate::data_dir::{DataDirError, foreign_data, log_dirs, metadata_dir, prepare_data_dir};
+use crate::data_dir::{DataDirError, Mode, foreign_data, log_dirs, metadata_dir, prepare_data_dir};
 use crate::import::{self, Import};
 use crate::remote_storage::{self, RemoteStartError};
 
@@ -37,16 +42,16 @@ pub(crate) fn check_ownership(config: &Config, import: &mut Import) -> Result<bo
         *import = import::prepare(config)?;
         if !import.is_due() {
             log_dirs::check(&config.data_dir, &config.log_dirs())?;
-            foreign_data::check(&config.data_dir)?;
+            foreign_data::check(&config.data_dir, config.mode)?;
         }
         return Ok(is_relinked);
     }
     log_dirs::check(&config.data_dir, &config.log_dirs())?;
-    match foreign_data::check(&config.data_dir) {
+    match foreign_data::check(&config.data_dir, config.mode) {
         Ok(()) => Ok(directories.pair()?),
         // A data directory that took the former path of the metadata directory has a link to itself.
         Err(DataDirError::Unreadable { .. }) if matches!(directories.pair(), Ok(true)) => {
-            foreign_data::check(&config.data_dir)?;
+            foreign_data::check(&config.data_dir, config.mode)?;
             Ok(true)
         }
         Err(error) => Err(error.into()),
@@ -70,9 +75,9 @@ pub(crate) fn probe_bucket(config: &Config) -> Result<(), RemoteStartError> {
 
 /// Creates the data directory and its link to `metadata.log.dir`, if they are missing. Returns its absolute path.
 pub(crate) fn create(config: &Config) -> Result<PathBuf, Box<dyn Error>> {
-    let data_dir = prepare_data_dir(&config.data_dir)?;
+    let data_dir = prepare_data_dir(&config.data_dir, config.mode)?;
     if let Some(metadata_dir) = &config.metadata_log_dir {
-        metadata_dir::link(&data_dir, metadata_dir)?;
+        metadata_dir::link(&data_dir, metadata_dir, config.mode)?;
     }
     Ok(data_dir)
 }
@@ -91,11 +96,42 @@ pub(crate) fn check_metadata(
     if let Some(cluster) = raft.cluster_id() {
         config.directories().record(&cluster)?;
     }
-    config.volumes().record();
+    if config.mode == Mode::Start {
+        config.volumes().record();
+    }
+    warn_of_existing_topics(config, &raft.image());
     if directory.has_log {
         remote_storage::check_directory(config, store, &raft.image())?;
     }
     Ok(())
+}
+
+/// Warns of settings that apply only when an internal topic is created, if it exists with other values.
+fn warn_of_existing_topics(config: &Config, image: &MetadataImage) {
+    for (name, wanted, topic) in [
+        ("offsets.topic.num.partitions", config.offsets_topic_num_partitions, OFFSETS_TOPIC),
+        (
+            "transaction.state.log.num.partitions",
+            config.transaction_state_log_num_partitions,
+            TRANSACTIONS_TOPIC,
+        ),
+        (
+            "share.coordinator.state.topic.num.partitions",
+            config.share_coordinator_state_topic_num_partitions,
+            SHARE_STATE_TOPIC,
+        ),
+    ] {
+        if let Some(count) = image.topic(topic).map(|it| it.partition_count())
+            && config.is_explicit(name)
+            && usize::try_from(wanted) != Ok(count)
+        {
+            let written = config.values.written(name);
+            tracing::warn!(
+                target: LOGGER,
+                "{written} has no effect: {topic} exists, and its partition count stays {count}; set it to that"
+            );
+        }
+    }
 }
 
 /// Checks `cluster.id` and `process.roles` against the metadata that the data directory holds.

@@ -16,6 +16,7 @@ mod link_client;
 mod listeners;
 pub mod logging;
 pub mod memory;
+mod metadata_log;
 pub mod metrics;
 pub mod node;
 pub mod node_sources;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_broker::config::{BrokerValues, ReloadTls};
-use chronik_net::tls::{LiveTls, NodeAuthentication, TlsError};
+use chronik_metadata::Roles;
+use chronik_net::tls::{AdvertisedHost, LiveTls, NodeAuthentication, TlsError};
 use chronik_net::{
-    CREATION_RATE_UNLIMITED, CreationRate, Limits, ListenerSecurity, LiveLimits, Socket, SocketOptions,
+    BindError, CREATION_RATE_UNLIMITED, CreationRate, Limits, ListenerSecurity, LiveLimits, Socket,
+    SocketOptions,
 };
 use chronik_types::log_event::PROGRESS;
 use parking_lot::Mutex;
@@ -42,60 +44,74 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Loads each listener's security settings, and binds the external listeners beside the main one.
-    pub(crate) fn bind(
-        config: &Config,
-        runtime: &Runtime,
-        main_sockets: Vec<TcpListener>,
-        nodes: &NodeSecurity,
-    ) -> Result<(Self, Vec<Socket>), Box<dyn Error>> {
+    /// Loads each listener's security settings, and compares its certificate with the host that it advertises.
+    pub(crate) fn open(config: &Config, nodes: &NodeSecurity) -> Result<Self, Box<dyn Error>> {
         let mut listeners = Self { node_certificates: nodes.certificates.clone(), ..Self::default() };
         let proof = config.node_proof()?;
         let console_keys = http::console_keys(config, &proof);
-        let mut bound = vec![main_sockets];
-        for external in config.external_listeners.iter().flat_map(ExternalListeners::as_slice) {
-            let options = SocketOptions { port_variable: EXTERNAL_LISTENERS, ..config.socket_options() };
-            let host = external.bind.as_ref().unwrap_or(&config.bind.0);
-            bound.push(runtime.block_on(chronik_net::bind(host, external.port, options))?);
-        }
-        let mut sockets = Vec::new();
-        for (settings, bound) in config.listener_settings()?.into_iter().zip(bound) {
+        for settings in config.listener_settings()? {
             // A listener's credentials make a caller a node only on the inter-broker listener.
             let is_inter_broker =
                 config.kraft.as_ref().is_some_and(|kraft| kraft.inter_broker.name == settings.shown);
             let proof: &NodeAuthentication = if is_inter_broker { &nodes.replication } else { &proof };
-            let (name, nodes) = (settings.name.clone(), Some((config.node_id, proof.clone())));
+            let nodes = Some((config.node_id, proof.clone()));
             let base =
                 ListenerSecurity { nodes, console_keys: console_keys.clone(), ..ListenerSecurity::default() };
-            let security = listeners.add(settings, base)?;
-            sockets.extend(bound.into_iter().map(|socket| Socket {
-                name: name.clone(),
-                security: Arc::clone(&security),
-                ..socket.into()
-            }));
+            listeners.add(config, settings, base)?;
         }
         if let Some(settings) = config.controller_listener_settings() {
             let base = ListenerSecurity { is_controller: true, ..ListenerSecurity::default() };
             if let Err(cause) =
-                settings.and_then(|it| listeners.add(it, base).map_err(|error| error.to_string()))
+                settings.and_then(|it| listeners.add(config, it, base).map_err(|error| error.to_string()))
             {
                 tracing::warn!(name: PROGRESS, "The controller listener does not serve --bootstrap-controller: {cause}");
             }
         }
-        Ok((listeners, sockets))
+        Ok(listeners)
+    }
+
+    /// Binds the external listeners beside the main one.
+    pub(crate) fn bind(
+        &self,
+        config: &Config,
+        runtime: &Runtime,
+        main_sockets: Vec<TcpListener>,
+    ) -> Result<Vec<Socket>, BindError> {
+        let mut bound = vec![(None, main_sockets)];
+        for external in config.external_listeners.iter().flat_map(ExternalListeners::as_slice) {
+            let options = SocketOptions { port_variable: EXTERNAL_LISTENERS, ..config.socket_options() };
+            let host = external.bind.as_ref().unwrap_or(&config.bind.0);
+            let sockets = runtime.block_on(chronik_net::bind(host, external.port, options))?;
+            bound.push((Some(Arc::<str>::from(external.name.as_str())), sockets));
+        }
+        let mut sockets = Vec::new();
+        for (listener, (name, bound)) in self.all.iter().zip(bound) {
+            sockets.extend(bound.into_iter().map(|socket| Socket {
+                name: name.clone(),
+                security: Arc::clone(&listener.security),
+                ..socket.into()
+            }));
+        }
+        Ok(sockets)
     }
 
     fn add(
         &mut self,
+        config: &Config,
         settings: ListenerSettings,
         base: ListenerSecurity,
-    ) -> Result<Arc<ListenerSecurity>, TlsError> {
+    ) -> Result<(), TlsError> {
+        let advertised = advertised_host(config, &settings, base.is_controller);
+        let tls = settings.tls.map(|tls| LiveTls::open(settings.shown.clone(), tls)).transpose()?;
+        if let Some((tls, advertised)) = tls.as_ref().zip(advertised) {
+            tls.serve_as(advertised);
+        }
         let default_max =
             if base.is_controller { CONTROLLER_CONNECTIONS_MAX } else { i32::MAX.unsigned_abs() };
         let connections_max = settings.connections_max.unwrap_or(default_max);
         let creation_rate = settings.creation_rate.unwrap_or(CREATION_RATE_UNLIMITED);
         let security = Arc::new(ListenerSecurity {
-            tls: settings.tls.map(|tls| LiveTls::open(settings.shown.clone(), tls)).transpose()?,
+            tls,
             is_tls_optional: settings.is_lenient,
             rules: settings.rules,
             mechanisms: settings.mechanisms,
@@ -105,18 +121,18 @@ impl Listeners {
             unauthenticated_frame_bytes_max: Some(settings.login_bytes_max),
             ..base
         });
-        self.all.push(Named {
-            name: settings.shown,
-            security: Arc::clone(&security),
-            connections_max,
-            creation_rate,
-        });
-        Ok(security)
+        self.all.push(Named { name: settings.shown, security, connections_max, creation_rate });
+        Ok(())
     }
 
     /// The certificates of the listeners that use TLS.
     pub(crate) fn certificates(&self) -> Vec<Arc<LiveTls>> {
         self.all.iter().filter_map(|listener| listener.security.tls.clone()).collect()
+    }
+
+    /// Those, and the certificates with which this node connects to others.
+    pub(crate) fn all_certificates(&self) -> Vec<Arc<LiveTls>> {
+        [self.certificates(), self.node_certificates.clone()].concat()
     }
 
     /// The name and the security of the controller listener, if it serves admin clients.
@@ -127,7 +143,7 @@ impl Listeners {
 
     /// Returns the function that reloads a listener's certificates for a dynamic config.
     pub(crate) fn reload_tls(&self) -> ReloadTls {
-        let certificates = [self.certificates(), self.node_certificates.clone()].concat();
+        let certificates = self.all_certificates();
         Box::new(move |listener, setting, path| {
             let mut named =
                 certificates.iter().filter(|tls| tls.listener().eq_ignore_ascii_case(listener)).peekable();
@@ -181,4 +197,31 @@ impl Listeners {
             tracing::warn!("Cannot resolve the hosts in max.connections.per.ip.overrides: {error}");
         }
     }
+}
+
+/// The host under which clients or nodes verify a listener's certificate. `None` if none does, or if that is unknown.
+fn advertised_host(
+    config: &Config,
+    listener: &ListenerSettings,
+    is_controller: bool,
+) -> Option<AdvertisedHost> {
+    if is_controller {
+        let own = config
+            .own_address
+            .as_ref()
+            .filter(|_| listener.tls.as_ref().is_some_and(|tls| tls.verifies_host_names))?;
+        return Some(AdvertisedHost {
+            host: Some(own.host.clone()),
+            setting: "the controller's address".to_owned(),
+        });
+    }
+    let mut external = config.external_listeners.iter().flat_map(ExternalListeners::as_slice);
+    let (host, names) = match external.find(|it| Some(it.name.as_str()) == listener.name.as_deref()) {
+        Some(it) => (it.advertised.as_ref().map(|(host, _)| host.clone()), ["external.listeners"; 2]),
+        None => (config.advertise.as_ref().map(|it| it.host.clone()), ["advertise", "cluster.peers"]),
+    };
+    let given = names.into_iter().find(|name| config.values.is_set(name));
+    let setting =
+        given.map_or_else(|| "CHRONIK_ADVERTISE".to_owned(), |name| config.values.written(name).to_string());
+    (config.roles() != Roles::Controller).then_some(AdvertisedHost { host, setting })
 }

@@ -10,9 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use chronik_broker::config::{BrokerConfig, BrokerValues};
-use chronik_broker::node::{
-    METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, Task, Wake, open_metadata_with_timeouts,
-};
+use chronik_broker::node::{METADATA_DIR, Node, NodeParts, OpenMetadata, Task, Wake};
 use chronik_broker::{
     Broker, Connection, Connections, ControllerChannel, Login, LoginOutcome, NoPeerClient, PeerClient, Pool,
     Pools, Recovered, Recovery, Responder, is_from_node, waits_for_earlier,
@@ -22,9 +20,9 @@ use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions, SyncExecutor};
 use chronik_metadata::MetadataLog as _;
 use chronik_net::{Clock, LiveLimits, Service};
-use chronik_raft::{NoPeers, RaftConfig, RaftHandle, RaftTimeouts, Transport};
+use chronik_raft::RaftHandle;
 use chronik_remote::Store;
-use chronik_types::{DiskId, LogIndex, MonotonicMs, Now, Term};
+use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 
 use crate::client_limits::ClientLimits;
 use crate::config::{Config, Directory, ExternalListeners, ListenerSettings};
@@ -35,6 +33,7 @@ use crate::http::NodeSessions;
 use crate::link_client::LinkConnector;
 use crate::listeners::Listeners;
 use crate::memory::MemoryLimits;
+use crate::metadata_log;
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::{allocator, idle_cores, system};
@@ -62,9 +61,6 @@ const BYTES_PER_JOB_THREAD: u64 = 256 << 20;
 
 /// How long the apply thread waits for the deletion of logs, so that a response usually follows its end.
 const REMOVAL_WAIT: Duration = Duration::from_millis(100);
-
-/// A proposal waits for at least this many election timeouts, so that it outlasts a change of the controller.
-const ELECTIONS_PER_PROPOSAL: u64 = 4;
 
 /// Adapts the broker to the listener's `Service` trait.
 struct BrokerService {
@@ -318,23 +314,8 @@ impl Environment {
         let (clock, data_dir) = (self.clock, &config.data_dir.clone());
         let directory = Directory::inspect(data_dir);
         let found_cluster_id = cluster.and_then(|cluster| cluster.found_cluster_id.clone());
-        let open_channels =
-            |own| RaftChannels::open(data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
-        let channels = config.own_address.as_ref().map(open_channels).transpose()?;
-        let transport: Box<dyn Transport> = match &channels {
-            Some(channels) => Box::new(channels.transport()),
-            None => Box::new(NoPeers),
-        };
-        let timeouts = config.raft_timeouts()?;
-        let opened = open_metadata_with_timeouts(
-            disk,
-            data_dir,
-            raft_config(config, &timeouts, channels.as_ref())?,
-            timeouts,
-            transport,
-            clock.monotonic(),
-        );
-        let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(open_error)?;
+        let (OpenMetadata { driver, handle: raft, replayed_to, lock }, channels) =
+            metadata_log::open(config, disk, found_cluster_id, clock)?;
         directory_checks::check_metadata(config, directory, &raft, store)?;
         if let Some(cluster) = cluster {
             cluster.security.follow(&raft);
@@ -462,9 +443,6 @@ impl Environment {
                 let acceptor = start_kerberos(&listener.shown, kerberos, &directory, &self.on_panic)?;
                 broker.set_kerberos_acceptor(listener.name.clone(), acceptor);
             }
-            for warning in &listener.warnings {
-                tracing::warn!("Listener {}: {warning}", listener.shown);
-            }
             if let Some(tokens) = listener.tokens {
                 let check = start_token_keys(tokens, &listener.shown, &self.telemetry.claim_warnings)?;
                 broker.set_token_check(listener.name, check);
@@ -569,45 +547,6 @@ fn start_cleaners(
     }
     let start = |_| Ok(start_cleaner(clock, cleaner.worker(), Arc::clone(on_panic))?);
     (0..config.log_cleaner_threads).map(start).collect()
-}
-
-/// Builds this node's Raft configuration.
-fn raft_config(
-    config: &Config,
-    timeouts: &RaftTimeouts,
-    channels: Option<&RaftChannels>,
-) -> Result<RaftConfig, Box<dyn Error>> {
-    let voters = match (channels, &config.cluster_peers) {
-        (None, _) => vec![config.node_id],
-        // The nodes of the peer list bootstrap the cluster. A joining node learns the voters from the cluster.
-        (Some(channels), Some(peers))
-            if config.contacts().is_empty() && peers.get(config.node_id).is_some() =>
-        {
-            channels.first_voters()
-        }
-        (Some(_), _) => Vec::new(),
-    };
-    let seed = system::random_seed()?;
-    let incarnation = seed.first_chunk().copied().map_or(0, u64::from_le_bytes);
-    let defaults = RaftConfig::new(config.node_id, voters, incarnation);
-    let for_elections_ms = timeouts.election_ms().saturating_mul(ELECTIONS_PER_PROPOSAL);
-    Ok(RaftConfig {
-        proposal_timeout_ms: defaults.proposal_timeout_ms.max(for_elections_ms),
-        new_disk_id: DiskId(seed.last_chunk().copied().map_or(0, u128::from_le_bytes)),
-        votes_after_loss: config.vote_after_loss,
-        recovery: config.quorum_recover.as_deref().and_then(|word| word.parse().ok()),
-        ..defaults
-    })
-}
-
-/// Converts a failure to open the metadata log, reporting a held lock as a data directory in use.
-fn open_error(error: OpenMetadataError) -> Box<dyn Error> {
-    match error {
-        OpenMetadataError::InUse { path } => data_dir::DataDirError::Locked { path, holder: None }.into(),
-        other @ (OpenMetadataError::Directory { .. }
-        | OpenMetadataError::Lock { .. }
-        | OpenMetadataError::Log(_)) => other.into(),
-    }
 }
 
 /// The log manager's options, with its share of the limit on open files.

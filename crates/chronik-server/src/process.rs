@@ -1,8 +1,10 @@
 //! The process lifecycle: startup, serving and graceful shutdown.
 
 mod banner;
+mod check;
 mod commands;
 mod ports;
+mod preflight;
 mod setup;
 
 use std::error::Error;
@@ -152,7 +154,7 @@ pub struct Node {
     pub shut_down: ShutDown,
 }
 
-/// Runs the phases of the process in order: bind, open the node, serve, shut down.
+/// Runs the phases of the process in order: load, bind, open the node, serve, shut down.
 fn start_and_wait(
     mut config: Config,
     import: &mut Import,
@@ -163,9 +165,10 @@ fn start_and_wait(
     let (stop_sender, mut stops) = mpsc::unbounded_channel();
     let setup = Setup::start(&mut config, stop_sender)?;
     let Setup { clock, open_files_max, .. } = setup;
+    let loaded = preflight::run(&mut config, open_files_max, clock).map_err(|mut errors| errors.remove(0))?;
     directory_checks::probe_bucket(&config)?;
     let runtime = setup.start_network_runtime(&config)?;
-    let mut ports = Ports::bind(&mut config, &runtime, setup.blocking_threads)?;
+    let mut ports = Ports::bind(&mut config, loaded, &runtime, setup.blocking_threads)?;
     let data_dir = directory_checks::create(&config)?;
     let (telemetry, _audit) = setup.start_telemetry(&config, &runtime, &ports, &data_dir)?;
     let http = ports.start_http(&config, open_files_max, &telemetry, &setup.on_panic)?;

@@ -60,15 +60,15 @@ pub(crate) fn probe(config: &Config) -> Result<(), RemoteStartError> {
 }
 
 /// Checks the URL against the metadata of an existing data directory. Only a bucket that is new to this node is probed,
-/// so that an outage cannot prevent a restart.
+/// so that an outage cannot prevent a restart. Without `store`, none is.
 pub(crate) fn check_directory(
     config: &Config,
     store: Option<&Store>,
     image: &MetadataImage,
 ) -> Result<(), RemoteStartError> {
     let used = image.remote_location_of(config.node_id);
-    if let Some(store) = store {
-        return if used == Some(store.location()) { Ok(()) } else { probe(config) };
+    if config.remote_storage_url.is_some() {
+        return if store.is_none_or(|store| used == Some(store.location())) { Ok(()) } else { probe(config) };
     }
     let holds_tiered = |topic: &TopicImage| {
         let configs = image.configs(&ConfigResource::Topic(topic.name.clone()));

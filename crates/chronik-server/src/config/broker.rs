@@ -29,8 +29,7 @@ impl Config {
         let mut settings = Settings::clone(self);
         settings.cluster_id = self.new_cluster_id();
         settings.schema_registry_port = self.registry_port();
-        settings.share_coordinator_state_topic_segment_bytes =
-            self.share_coordinator_state_topic_segment_bytes.max(SEGMENT_BYTES_MIN);
+        settings.share_coordinator_state_topic_segment_bytes = self.share_state_segment_bytes();
         BrokerConfig {
             settings: settings.into(),
             external_endpoints: self
@@ -94,13 +93,17 @@ impl Config {
                 SETTINGS
                     .iter()
                     .filter(|spec| self.is_described(spec))
-                    .map(|spec| self.entry(spec))
+                    .map(|spec| self.entry(spec, kafka_port))
                     .chain(self.address_entries(kafka_port))
                     .collect(),
             ),
             // The ids of the disk are added when the data directory is opened.
             ..BrokerConfig::default()
         }
+    }
+
+    pub(super) fn share_state_segment_bytes(&self) -> i32 {
+        self.share_coordinator_state_topic_segment_bytes.max(SEGMENT_BYTES_MIN)
     }
 
     /// Applies the dynamic configs that take effect at startup.
@@ -271,7 +274,7 @@ impl Config {
         ]
     }
 
-    fn entry(&self, spec: &SettingDef) -> BrokerConfigEntry {
+    fn entry(&self, spec: &SettingDef, kafka_port: u16) -> BrokerConfigEntry {
         let is_alone = self.cluster_join.is_none() && self.known_nodes().len() <= 1;
         let shown = |text: &str| {
             let is_clamped = is_alone && REPLICATION_FACTORS.contains(&spec.name);
@@ -279,7 +282,8 @@ impl Config {
         };
         BrokerConfigEntry {
             name: spec.alias.filter(|_| !is_kafka_broker_config(spec.name)).unwrap_or(spec.name).to_owned(),
-            value: self.values.text(spec).filter(|_| !spec.is_secret()).map(shown),
+            value: (self.actual_value(spec, kafka_port))
+                .or_else(|| self.values.text(spec).filter(|_| !spec.is_secret()).map(shown)),
             default: Some(self.values.default_of(spec)).filter(|text| !text.is_empty()).map(shown),
             is_static: self.values.written(spec.name).origin != Origin::Default,
             is_sensitive: spec.is_secret(),
@@ -378,6 +382,27 @@ mod tests {
             shown(&["--replication-factor=2"], "default.replication.factor"),
             ("1".to_owned(), true, 2)
         );
+    }
+
+    #[test]
+    fn described_values_are_those_in_effect() {
+        let cluster = "--cluster-enabled --node-id=2 --cluster-peers=a:1:2,b:7:8";
+        let secured = "--admin-password=p --tls-cert=c --tls-key=k --tls-client-ca=a";
+        for (flags, name, value) in [
+            (cluster, "log.dir", "./chronik-data-2"),
+            (cluster, "kafka.port", "7"),
+            (cluster, "raft.port", "8"),
+            (cluster, "advertise", "b:7"),
+            (secured, "security", "enforced"),
+            (secured, "listener.security.protocol.map", "PLAINTEXT:SASL_SSL"),
+            (secured, "ssl.client.auth", "requested"),
+            (secured, "sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN"),
+            ("--num-replica-fetchers=99", "num.replica.fetchers", "16"),
+        ] {
+            let entries = config(&flags.split(' ').collect::<Vec<_>>()).broker(7).entries;
+            let entry = entries.into_iter().find(|entry| entry.name == name);
+            assert_eq!(entry.and_then(|entry| entry.value).as_deref(), Some(value), "{name}");
+        }
     }
 
     #[test]

@@ -4,13 +4,17 @@
 //! those in effect here, so some defaults differ from Kafka's.
 
 use chronik_broker::config::{
-    Authorization, BrokerConfigEntry, ConfigType, TOPIC_CONFIGS, kafka_broker_config, kafka_broker_default,
+    Authorization, BrokerConfigEntry, ConfigType, TOPIC_CONFIGS, configured_dir, kafka_broker_config,
+    kafka_broker_default,
 };
-use chronik_config::SecurityMode;
+use chronik_config::{ClientAuth, SettingDef};
+use chronik_security::Mechanism;
 
 use super::Config;
 use super::listeners::LISTENER_SETTINGS;
 use super::secured::AUTHORIZERS;
+
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 impl Config {
     /// Adds the Kafka settings that were given but have no entry, and converts all entries to Kafka's form.
@@ -28,8 +32,10 @@ impl Config {
             .map(|(name, value)| {
                 (name.as_str(), value.as_str(), "Accepted for compatibility; it has no effect.")
             });
+        let protocols = self.protocol_map();
         let given = [("broker.id", node_id.as_str(), "The same as node.id.")]
             .into_iter()
+            .chain(protocols.iter().map(|map| (PROTOCOL_MAP, map.as_str(), "The protocol of each listener.")))
             .chain(listeners)
             .chain(ignored);
         for (name, value, documentation) in given {
@@ -42,6 +48,27 @@ impl Config {
             self.convert(entry);
         }
         entries
+    }
+
+    /// The listeners' real protocols, if Chronik's own settings make them differ from what Kafka's would mean.
+    fn protocol_map(&self) -> Option<String> {
+        let (listeners, kafka) = (self.all_listener_settings().ok()?, self.values.listeners());
+        let map: Vec<String> = listeners.iter().map(|it| format!("{}:{}", it.shown, it.protocol())).collect();
+        listeners.iter().any(|it| kafka.protocol(&it.shown) != Some(it.protocol())).then(|| map.join(","))
+    }
+
+    /// The value in effect, if the node has derived or limited it after the sources were read.
+    pub(super) fn actual_value(&self, spec: &SettingDef, kafka_port: u16) -> Option<String> {
+        Some(match spec.name {
+            "data.dir" => configured_dir(&self.data_dir).display().to_string(),
+            "kafka.port" => kafka_port.to_string(),
+            "raft.port" => self.own_address.as_ref().map(|_| self.raft_port)?.to_string(),
+            "advertise" => self.advertise.as_ref()?.to_string(),
+            "security" => self.security_mode().as_str().to_owned(),
+            "num.replica.fetchers" => self.replica_fetchers().to_string(),
+            "share.coordinator.state.topic.segment.bytes" => self.share_state_segment_bytes().to_string(),
+            _ => return None,
+        })
     }
 
     fn convert(&self, entry: &mut BrokerConfigEntry) {
@@ -76,10 +103,18 @@ impl Config {
             "errors.deadletterqueue.topic.name.prefix" => "",
             "num.network.threads" => return Some(self.network_threads().to_string()),
             "num.replica.fetchers" => return Some(self.default_replica_fetchers().to_string()),
-            "sasl.enabled.mechanisms" if self.security_mode() == SecurityMode::Off => "",
-            "sasl.enabled.mechanisms" => "SCRAM-SHA-512,SCRAM-SHA-256",
-            "ssl.client.auth" if self.tls_client_ca.is_some() => "required",
-            "ssl.client.auth" => "none",
+            "sasl.enabled.mechanisms" => {
+                let listeners = self.listener_settings().ok()?;
+                let is_offered =
+                    |it: &Mechanism| listeners.iter().any(|listener| listener.offered().contains(it));
+                let names: Vec<&str> =
+                    Mechanism::ALL.into_iter().filter(is_offered).map(|it| it.name()).collect();
+                return Some(names.join(","));
+            }
+            "ssl.client.auth" => {
+                let tls = self.listener_settings().ok()?.into_iter().find_map(|listener| listener.tls);
+                tls.map_or(ClientAuth::None, |tls| tls.client_auth).as_str()
+            }
             _ => return None,
         };
         Some(text.to_owned())

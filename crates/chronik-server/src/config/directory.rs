@@ -2,11 +2,10 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
 use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_client::FileReader;
-use chronik_disk::{Disk, RealDisk};
+use chronik_disk::{Disk as _, RealDisk};
 use chronik_raft::StoreError;
 use chronik_raft::inspect::summarize_log;
 use chronik_types::NodeId;
@@ -75,9 +74,8 @@ impl Directory {
 
     /// The node that the directory belongs to, if that is not `node`.
     pub(super) fn other_owner(data_dir: &Path, node: NodeId) -> Option<NodeId> {
-        let (disk, dir): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), data_dir.join(METADATA_DIR));
         // Opening the directory reports any other failure.
-        let _lock = disk.lock(&dir.join(METADATA_LOCK)).ok()?;
+        let (disk, dir) = (metadata_dir::copy_to_memory(data_dir).ok()?, data_dir.join(METADATA_DIR));
         let Err(StoreError::OtherNode { found, .. }) = summarize_log(disk, &dir, node) else { return None };
         found
     }
@@ -86,7 +84,7 @@ impl Directory {
 impl Config {
     /// The data directory, and the place of the metadata log.
     pub(crate) fn directories(&self) -> Directories {
-        Directories::new(self.node_id, &self.data_dir, self.metadata_log_dir.as_deref())
+        Directories::new(self.node_id, &self.data_dir, self.metadata_log_dir.as_deref(), self.mode)
     }
 
     /// All directories of this node, for the check of their mounts.

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use chronik_admin::similar_name;
+use chronik_admin::{Quantity, similar_name};
 use chronik_broker::config::Scope;
 use chronik_broker::config::is_kafka_broker_config;
 use chronik_config::{SETTINGS, SettingDef, ValueType, flag_name};
@@ -26,6 +26,10 @@ pub(super) enum Arguments {
     HealthAt { url: String, is_in_sync_check: bool },
     /// Check the health of the node that these flags configure.
     Health { flags: Flags, is_in_sync_check: bool },
+    /// Make the checks of a start with these flags. Invalid flags are one of its errors.
+    Check(Result<Flags, ConfigError>),
+    /// The same for the node with this process id.
+    CheckOf(u32),
     /// Show the metadata state of the node that these flags configure.
     Quorum(Flags),
     /// Delete Kafka's files on the volume that these flags select.
@@ -51,11 +55,38 @@ const FORGET_KAFKA_SETTINGS: [&str; 2] = ["data.dir", "metadata.log.dir"];
 /// The subcommand that checks a node's health.
 const HEALTH: &str = "health";
 /// The subcommand that prints a client properties file.
-pub(super) const CLIENT_PROPERTIES: &str = "client-properties";
+const CLIENT_PROPERTIES: &str = "client-properties";
 /// The subcommand that shows the metadata state of a stopped node.
-pub(super) const QUORUM: &str = "quorum";
+const QUORUM: &str = "quorum";
 /// The settings that locate that metadata.
 const QUORUM_SETTINGS: [&str; 2] = ["data.dir", "node.id"];
+/// The subcommand that makes the checks of a start.
+const CHECK: &str = "check";
+/// The settings that `-h` shows.
+const COMMON_SETTINGS: [&str; 17] = [
+    "node.id",
+    "rack",
+    "data.dir",
+    "memory.bytes",
+    "cluster.enabled",
+    "cluster.peers",
+    "cluster.join",
+    "bind",
+    "kafka.port",
+    "advertise",
+    "http.port",
+    "cluster.secret.file",
+    "admin.password.file",
+    "tls.cert",
+    "tls.key",
+    "log.retention.ms",
+    "log",
+];
+/// The last paragraphs of `--help` and `-h`.
+const AFTER_HELP: &str = "Each setting can also be set by its environment variable or in a file. Flags override variables, \
+    and variables override the file. Durations and sizes may have units, such as 7d and 10GB.\n\n\
+    This program also includes the admin CLI, as in: chronik-server status. A link to it named chronik always runs the \
+    CLI, and chronik --help lists its commands.";
 
 fn command() -> Command {
     let config = Arg::new("config")
@@ -79,22 +110,36 @@ fn command() -> Command {
         .action(ArgAction::Append)
         .help("Override a setting of the file, as for kafka-server-start.sh. Can be repeated.");
     let sources = [config, properties, file, overrides];
+    let pid = Arg::new("pid")
+        .long("pid")
+        .value_name("PID")
+        .value_parser(clap::value_parser!(u32))
+        .help("Use the flags and variables of the running node with this process id (Linux only).");
+    let after_short_help = format!(
+        "These are the common settings; chronik-server --help describes all {}.\n\n{AFTER_HELP}",
+        SETTINGS.len()
+    );
     Command::new("chronik-server")
         .version(chronik_cli::version())
         .about("A Kafka-compatible broker. By default it serves clients on port 9092 and stores its data in \
          ./chronik-data.")
-        .after_help(
-            "Each setting can also be set by its environment variable or in a file. Flags override variables, and \
-             variables override the file.\n\n\
-             This program also includes the admin CLI, as in: chronik-server status. A link to it named chronik \
-             always runs the CLI, and chronik --help lists its commands.",
-        )
+        .after_help(&after_short_help)
+        .after_long_help(AFTER_HELP)
         .disable_help_subcommand(true)
         .max_term_width(110)
         .subcommand(
             Command::new(CONFIG_DOCS).hide(true).arg(Arg::new("kafka").long("kafka").action(ArgAction::SetTrue)),
         )
         .subcommand(Command::new(DATA_DIR).hide(true).args(sources.clone()).args(setting_arguments()))
+        .subcommand(
+            Command::new(CHECK)
+                .about("Print the errors and warnings of a start, without changing anything; exit with 1 on an error.")
+                .after_help(&after_short_help)
+                .after_long_help(AFTER_HELP)
+                .arg(pid.clone())
+                .args(sources.clone())
+                .args(setting_arguments()),
+        )
         .subcommand(
             Command::new(HEALTH)
                 .about("Check whether a node is ready; exit with 0 if it is, otherwise with 1.")
@@ -132,13 +177,7 @@ fn command() -> Command {
                 .about(
                     "Print the admin user's client properties, for --command-config in chronik and Kafka's tools.",
                 )
-                .arg(
-                    Arg::new("pid")
-                        .long("pid")
-                        .value_name("PID")
-                        .value_parser(clap::value_parser!(u32))
-                        .help("Use the flags and variables of the running node with this process id (Linux only)."),
-                )
+                .arg(pid)
                 .args(sources.clone()),
         )
         .args(sources)
@@ -150,7 +189,10 @@ fn setting_arguments() -> impl Iterator<Item = Arg> {
     let translated =
         translated_names().map(|name| Arg::new(name).long(flag_name(name)).alias(name).hide(true));
     let own = SETTINGS.iter().flat_map(|spec| {
-        [Some(spec.name), spec.alias].into_iter().flatten().map(|name| argument(spec, name))
+        [Some(spec.name), spec.alias]
+            .into_iter()
+            .flatten()
+            .map(|name| argument(spec, name).hide_short_help(!COMMON_SETTINGS.contains(&name)))
     });
     translated.chain(own)
 }
@@ -167,7 +209,13 @@ fn argument(spec: &SettingDef, name: &'static str) -> Arg {
         .value_name(value_name(spec))
         .help_heading(spec.section)
         .hide(name != spec.name)
-        .help(format!("{} [env: {}] [default: {}]", spec.doc_line(), spec.env_name(), spec.default_text()));
+        .help(format!("{} [env: {}]", first_sentence(&spec.doc_line()), spec.env_name()))
+        .long_help(format!(
+            "{} [env: {}] [default: {}]",
+            spec.doc_line(),
+            spec.env_name(),
+            spec.default_text()
+        ));
     if name.contains('.') {
         argument = argument.alias(name);
     }
@@ -177,7 +225,16 @@ fn argument(spec: &SettingDef, name: &'static str) -> Arg {
     argument
 }
 
+fn first_sentence(text: &str) -> &str {
+    text.split_inclusive(". ").next().unwrap_or(text).trim_end()
+}
+
 fn value_name(spec: &SettingDef) -> &'static str {
+    match Quantity::of(spec.name) {
+        Some(Quantity::Time(..)) => return "TIME",
+        Some(Quantity::Size | Quantity::Rate) => return "SIZE",
+        Some(Quantity::Count) | None => {}
+    }
     match spec.value_type {
         ValueType::Boolean => "BOOL",
         ValueType::Integer => "N",
@@ -203,7 +260,14 @@ pub(super) fn parse_arguments(
     if arguments.len() == 1 {
         return Ok(Arguments::Flags(Flags::default()));
     }
-    if let Some(error) = misplaced_flag(&arguments) {
+    match parse_words(&arguments) {
+        Err(error) if arguments.iter().any(|word| word == CHECK) => Ok(Arguments::Check(Err(error))),
+        parsed => parsed,
+    }
+}
+
+fn parse_words(arguments: &[OsString]) -> Result<Arguments, ConfigError> {
+    if let Some(error) = misplaced_flag(arguments) {
         return Err(error);
     }
     let matches = match command().try_get_matches_from(arguments) {
@@ -225,11 +289,13 @@ pub(super) fn parse_arguments(
         },
         QUORUM => Arguments::Quorum(flags),
         FORGET_KAFKA => Arguments::ForgetKafka { flags, is_confirmed: own.get_flag("yes") },
-        CLIENT_PROPERTIES => match own.get_one::<u32>("pid") {
+        CHECK | CLIENT_PROPERTIES => match own.get_one::<u32>("pid") {
             Some(_) if flags != Flags::default() => {
                 let text = "--pid reads all settings from the node's process, so remove the other flags";
                 return Err(ConfigError::Arguments(text.to_owned()));
             }
+            Some(pid) if name == CHECK => Arguments::CheckOf(*pid),
+            None if name == CHECK => Arguments::Check(Ok(flags)),
             Some(pid) => Arguments::ClientPropertiesOf(*pid),
             None => Arguments::ClientProperties(flags),
         },
@@ -313,6 +379,8 @@ pub fn markdown() -> String {
          warning instead, and each of [Kafka's settings](kafka-settings.md) is honoured, harmless or refused. The log\n\
          names the sources that were read. A value in any source can come from a\n\
          [config provider](coming-from-kafka.md#config-providers).\n\n\
+         Durations and sizes may have [units](patterns-and-files.md#durations-and-sizes) in every source, such as `7d` and\n\
+         `10GB`. [`chronik-server check`](operations.md#check-a-configuration) validates the settings without a start.\n\n\
          Whitespace around a value is ignored, including Windows line endings. Files may be UTF-8 or UTF-16. A\n\
          `server.properties` that is neither is read as ISO-8859-1, as in Java.\n\n\
          All settings are read at startup. Those marked below can also be changed at run time (dynamic configs), for\n\

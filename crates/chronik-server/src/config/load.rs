@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use chronik_admin::similar_name;
+use chronik_admin::{similar_name, without_units};
 use chronik_broker::config::is_kafka_broker_config;
 use chronik_config::{SETTINGS, SettingDef, Value, env_name, flag_name};
 use thiserror::Error;
@@ -14,7 +14,6 @@ use super::secured::is_jaas;
 use super::security::{is_for_listener, reject_plugin};
 use super::sources::{ImageSettings, Setting};
 use super::strimzi::{self, StrimziSettings};
-use super::value::byte_count;
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,7 +140,7 @@ pub enum ConfigError {
         cause: chronik_types::text::EncodingError,
     },
     /// A file with a syntax error.
-    #[error("{}{}: {message}; a line should look like num.partitions = 3", path.display(), line.map(|line| format!(", line {line}")).unwrap_or_default())]
+    #[error("{}{}: {message}; a line should look like num.partitions = 3, or log.retention.ms = \"7d\"", path.display(), line.map(|line| format!(", line {line}")).unwrap_or_default())]
     Syntax {
         /// The file.
         path: PathBuf,
@@ -153,6 +152,38 @@ pub enum ConfigError {
     /// An invalid command line.
     #[error("{0}; chronik-server --help lists the options")]
     Arguments(String),
+    /// Several errors. A start reports the first, and `check` all of them.
+    #[error("{}", .0.first().map(ToString::to_string).unwrap_or_default())]
+    Several(Vec<ConfigError>),
+}
+
+/// Collects the errors of independent checks.
+#[derive(Default)]
+pub(super) struct Errors(Vec<ConfigError>);
+
+impl Errors {
+    /// Adds an error, unless another check has found it too.
+    pub(super) fn add(&mut self, error: ConfigError) {
+        for error in error.into_all() {
+            if self.0.iter().all(|known| known.to_string() != error.to_string()) {
+                self.0.push(error);
+            }
+        }
+    }
+
+    /// Returns the value of a result, or else adds its error.
+    pub(super) fn note<T>(&mut self, result: Result<T, ConfigError>) -> Option<T> {
+        result.map_err(|error| self.add(error)).ok()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Fails if any error was added.
+    pub(super) fn finish(mut self) -> Result<(), ConfigError> {
+        if 1 < self.0.len() { Err(ConfigError::Several(self.0)) } else { self.0.pop().map_or(Ok(()), Err) }
+    }
 }
 
 fn remedy_for_unknown(suggestion: Option<&str>) -> String {
@@ -161,19 +192,23 @@ fn remedy_for_unknown(suggestion: Option<&str>) -> String {
 }
 
 impl ConfigError {
-    /// Replaces a value that a config provider supplied with its entry in `placeholders`.
-    pub(super) fn hiding(self, placeholders: &BTreeMap<String, String>) -> Self {
-        if let Self::Value { written, form, .. } = &self
-            && let Some(original) = placeholders.get(&written.name)
-        {
-            return Self::Value {
-                written: written.clone(),
-                value: original.clone(),
-                form: form.clone(),
-                detail: None,
-            };
+    /// The individual errors.
+    pub(crate) fn into_all(self) -> Vec<Self> {
+        if let Self::Several(all) = self { all } else { vec![self] }
+    }
+
+    /// Prepares an error for the operator: lists the units for a quantity that cannot be read, and replaces a value that
+    /// a config provider supplied with its entry in `placeholders`.
+    pub(super) fn for_display(self, placeholders: &BTreeMap<String, String>) -> Self {
+        if let Self::Several(all) = self {
+            return Self::Several(all.into_iter().map(|error| error.for_display(placeholders)).collect());
         }
-        self
+        let Self::Value { written, value, form, detail } = self else { return self };
+        if let Some(original) = placeholders.get(&written.name) {
+            return Self::Value { written, value: original.clone(), form, detail: None };
+        }
+        let detail = without_units(&written.name, &value).err().or(detail);
+        Self::Value { written, value, form, detail }
     }
 }
 
@@ -185,6 +220,8 @@ pub struct Values {
     per_listener: BTreeMap<String, (String, SettingSource)>,
     /// Defaults that a source implies, overriding those of the table.
     defaults: BTreeMap<&'static str, &'static str>,
+    /// The directories that a source names for the data, but that a later source has replaced.
+    pub(super) overridden_dirs: Vec<PathBuf>,
     /// Whether any of Kafka's sources was read: a `server.properties`, its images' variables or `--override`.
     pub(super) has_kafka_source: bool,
     listeners: KafkaListeners,
@@ -273,6 +310,11 @@ impl Values {
         self.per_listener.get(name).is_some_and(|(text, _)| text.is_empty())
     }
 
+    /// The sources of all per-listener settings.
+    pub(super) fn listener_setting_sources(&self) -> impl Iterator<Item = &SettingSource> {
+        self.per_listener.values().filter(|(text, _)| !text.is_empty()).map(|(_, written)| written)
+    }
+
     /// All `sasl.jaas.config` values.
     pub(super) fn jaas_configs(&self) -> impl Iterator<Item = (&str, &SettingSource)> {
         let all = self.per_listener.values().filter(|(text, written)| is_jaas(written) && !text.is_empty());
@@ -310,6 +352,15 @@ impl Values {
     /// The files and kinds of variables that were read, lowest precedence first.
     pub fn sources(&self) -> &[String] {
         &self.sources
+    }
+
+    /// The same in words.
+    pub(crate) fn describe_sources(&self) -> String {
+        if self.sources.is_empty() {
+            "the defaults".to_owned()
+        } else {
+            self.sources.join(", overridden by ")
+        }
     }
 
     pub(super) fn add_source(&mut self, source: String) {
@@ -351,7 +402,7 @@ impl Values {
         &self.warnings
     }
 
-    pub(super) fn warn(&mut self, warning: String) {
+    pub(crate) fn warn(&mut self, warning: String) {
         self.warnings.push(warning);
     }
 
@@ -384,11 +435,6 @@ impl Values {
                 }
             };
         }
-        if name == "memory.bytes"
-            && let Some(bytes) = byte_count(&text)
-        {
-            return self.put("memory.bytes", written, bytes.to_string());
-        }
         match SettingDef::find(name) {
             Some(spec) => self.put(spec.name, written, text),
             None => Err(unknown_in_file(&written)),
@@ -403,7 +449,8 @@ impl Values {
             return Err(ConfigError::Duplicate { first: first.clone(), second: written });
         }
         if name == "data.dir" {
-            self.log_dirs.clear();
+            self.overridden_dirs.extend(self.set.get(name).map(|(dir, _)| PathBuf::from(dir)));
+            self.overridden_dirs.append(&mut self.log_dirs);
         }
         self.set.insert(name, (text, written));
         Ok(())

@@ -15,6 +15,8 @@ mod docs;
 mod encoding;
 mod external;
 mod health;
+mod ignored_data;
+mod ineffective;
 mod jaas;
 mod kafka_volume;
 mod kerberos;
@@ -51,10 +53,13 @@ use std::io;
 use std::path::Path;
 
 use chronik_broker::config::{BrokerRule, TOPIC_CONFIGS, TopicPolicy};
+use chronik_client::FileReader;
 use chronik_config::SettingDef;
 
+use crate::data_dir::Mode;
 use crate::http_client::Url;
-use sources::{Environment, Scope, read_values};
+use load::Errors;
+use sources::{Environment, Flags, Scope, read_values};
 
 pub(crate) use access::{OIDC_CALLBACK, OidcSettings, PROVIDER_CA, private_url};
 pub use advertise::{Advertise, AdvertiseError};
@@ -95,6 +100,8 @@ const IDLE_MS_MIN: i64 = 100;
 pub enum Command {
     /// Run a node.
     Run(Box<Config>),
+    /// Make the checks of a start, and exit.
+    Check(Result<Box<Config>, ConfigError>),
     /// Print text and exit.
     Print(String),
     /// Print text, warn about it and exit.
@@ -124,84 +131,107 @@ pub fn load(
     mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
 ) -> Result<Command, ConfigError> {
     let environment = Environment::new(environment);
-    let (flags, word) = match docs::parse_arguments(arguments)? {
-        docs::Arguments::Print(text) => return Ok(Command::Print(text)),
+    Ok(match docs::parse_arguments(arguments)? {
+        docs::Arguments::Print(text) => Command::Print(text),
         docs::Arguments::HealthAt { url, is_in_sync_check } => {
             let url: Url = url.parse().map_err(ConfigError::Arguments)?;
-            return Ok(Command::Health(url.for_check(is_in_sync_check)));
+            Command::Health(url.for_check(is_in_sync_check))
         }
         docs::Arguments::Health { flags, is_in_sync_check } => {
-            let url = health::url(flags, environment, &mut read)?;
-            return Ok(Command::Health(url.for_check(is_in_sync_check)));
+            Command::Health(health::url(flags, environment, &mut read)?.for_check(is_in_sync_check))
         }
         docs::Arguments::DataDir(flags) => {
             let values = read_values(&flags, &environment, &mut read, sources::DATA_DIR_SCOPE)?;
             let path: std::path::PathBuf = values.parse("data.dir")?;
-            return Ok(Command::Print(format!("{}\n", path.display())));
+            Command::Print(format!("{}\n", path.display()))
         }
         docs::Arguments::ForgetKafka { flags, is_confirmed } => {
             let values = read_values(&flags, &environment, &mut read, sources::DATA_DIR_SCOPE)?;
             let mut config = Box::new(Config::from_values(values)?);
             config.resolve_kafka_volume();
-            return Ok(Command::ForgetKafka { config, is_confirmed });
+            Command::ForgetKafka { config, is_confirmed }
         }
-        docs::Arguments::Quorum(flags) => (flags, docs::QUORUM),
+        docs::Arguments::Check(flags) => {
+            Command::Check(flags.and_then(|flags| node_config(&flags, &environment, &mut read, Mode::Check)))
+        }
+        docs::Arguments::CheckOf(pid) => Command::Check(
+            packaged::settings_of(pid, &mut read)
+                .and_then(|(flags, environment)| node_config(&flags, &environment, &mut read, Mode::Check)),
+        ),
+        docs::Arguments::Quorum(flags) => {
+            Command::Quorum(node_config(&flags, &environment, &mut read, Mode::Start)?)
+        }
         docs::Arguments::ClientProperties(flags) => {
-            return packaged::client_properties(&flags, &environment, &mut read);
+            packaged::client_properties(&flags, &environment, &mut read)?
         }
-        docs::Arguments::ClientPropertiesOf(pid) => return packaged::client_properties_of(pid, &mut read),
-        docs::Arguments::Flags(flags) => (flags, ""),
-    };
-    let values = read_values(&flags, &environment, &mut read, Scope::All)?;
-    let placeholders = values.placeholders().clone();
-    command(word, values, read).map_err(|error| error.hiding(&placeholders))
+        docs::Arguments::ClientPropertiesOf(pid) => packaged::client_properties_of(pid, &mut read)?,
+        docs::Arguments::Flags(flags) => {
+            Command::Run(node_config(&flags, &environment, &mut read, Mode::Start)?)
+        }
+    })
 }
 
-/// Validates the settings for the subcommand `word`, which is empty for a node.
-fn command(
-    word: &str,
-    values: Values,
-    mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
-) -> Result<Command, ConfigError> {
-    let mut config = Config::from_values(values)?;
-    config.read_secret_files(&mut read)?;
-    if word == docs::CLIENT_PROPERTIES {
-        return config.client_properties().map(Command::Print);
-    }
-    config.check_remote_storage()?;
-    config.check_publishing()?;
-    config.check()?;
-    config.check_replica_selector();
-    config.resolve_kafka_volume();
-    config.check_zookeeper()?;
-    config.derive_timeouts()?;
-    config.resolve_address(&mut read)?;
-    config.join_instead_of_bootstrapping();
-    config.check_cordons()?;
-    config.check_schema_registry()?;
-    config.check_secured()?;
-    config.check_security()?;
-    config.check_access(read)?;
-    config.check_initial_topics()?;
-    let config = Box::new(config);
-    Ok(if word == docs::QUORUM { Command::Quorum(config) } else { Command::Run(config) })
+/// Reads and validates the settings of a node.
+fn node_config(
+    flags: &Flags,
+    environment: &Environment,
+    read: FileReader<'_>,
+    mode: Mode,
+) -> Result<Box<Config>, ConfigError> {
+    let values = read_values(flags, environment, read, Scope::All)?;
+    let placeholders = values.placeholders().clone();
+    let validated = Config::from_values(values).and_then(|config| {
+        let mut config = Box::new(Config { mode, ..config });
+        config.validate(read).map(|()| config)
+    });
+    validated.map_err(|error| error.for_display(&placeholders))
 }
 
 impl Config {
-    /// Rejects values that are valid individually but not in combination.
-    fn check(&self) -> Result<(), ConfigError> {
-        self.check_cluster()?;
+    /// Checks the settings against each other, and derives the unset ones.
+    fn validate(&mut self, read: FileReader<'_>) -> Result<(), ConfigError> {
+        let mut errors = Errors::default();
+        let has_secrets = errors.note(self.read_secret_files(&mut *read)).is_some();
+        errors.note(self.check_remote_storage());
+        errors.note(self.check_publishing());
+        let has_cluster = errors.note(self.check_cluster()).is_some();
+        errors.note(self.check_topic_defaults());
+        errors.note(self.check_retention());
+        errors.note(TopicPolicy::parse(self).map_err(ConfigError::Contradiction));
+        errors.note(self.check_idle_time());
+        errors.note(self.check_numbers_together());
+        errors.note(self.check_compaction_lag());
+        errors.note(self.check_address_limit());
+        self.check_replica_selector();
+        self.resolve_kafka_volume();
+        errors.note(self.check_zookeeper());
+        errors.note(self.derive_timeouts());
+        // The rest would only report the consequences of these errors.
+        if has_secrets && has_cluster && errors.note(self.resolve_address(&mut *read)).is_some() {
+            self.join_instead_of_bootstrapping();
+            errors.note(self.check_cordons());
+            errors.note(self.check_schema_registry());
+            errors.note(self.check_secured());
+            errors.note(self.check_security());
+            errors.note(self.check_access(read));
+            errors.note(self.check_initial_topics());
+        }
+        errors.finish()
+    }
+
+    /// Rejects a default that its topic config cannot have.
+    fn check_topic_defaults(&self) -> Result<(), ConfigError> {
         let values = &self.values;
-        let written = |name| values.written(name);
         for def in &*TOPIC_CONFIGS {
             let Some(spec) = def.broker_synonym.and_then(SettingDef::find) else { continue };
             let Some(text) = values.text(spec).filter(|_| values.is_set(spec.name)) else { continue };
             def.normalize(text).map_err(|detail| values.rejection(spec, Some(detail)))?;
         }
-        self.check_retention()?;
-        TopicPolicy::parse(self).map_err(ConfigError::Contradiction)?;
-        self.check_idle_time()?;
-        self.check_numbers_together()?;
+        Ok(())
+    }
+
+    fn check_compaction_lag(&self) -> Result<(), ConfigError> {
+        let written = |name| self.values.written(name);
         let (min, max) = (self.log_cleaner_min_compaction_lag_ms, self.log_cleaner_max_compaction_lag_ms);
         if max < min {
             return Err(ConfigError::Contradiction(format!(
@@ -210,9 +240,13 @@ impl Config {
                 written("log.cleaner.max.compaction.lag.ms"),
             )));
         }
+        Ok(())
+    }
+
+    fn check_address_limit(&self) -> Result<(), ConfigError> {
         if self.max_connections_per_ip == 0 && self.max_connections_per_ip_overrides.is_none() {
             return Err(ConfigError::Value {
-                written: written("max.connections.per.ip"),
+                written: self.values.written("max.connections.per.ip"),
                 value: "0".to_owned(),
                 form: "at least 1, unless max.connections.per.ip.overrides admits some addresses".to_owned(),
                 detail: None,
@@ -220,9 +254,7 @@ impl Config {
         }
         Ok(())
     }
-}
 
-impl Config {
     /// Rejects a retention of zero, which would empty every topic.
     fn check_retention(&self) -> Result<(), ConfigError> {
         let units = SettingDef::find("log.retention.ms").into_iter().flat_map(SettingDef::units);

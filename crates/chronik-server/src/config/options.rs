@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use chronik_config::{SETTINGS, Settings, deref_to_settings};
+use chronik_config::{SETTINGS, SettingDef, Settings, deref_to_settings};
 use chronik_net::tls::{KerberosRules, PrincipalRules};
 use chronik_security::JaasFile;
 
 use super::advertise::Advertise;
 use super::contacts::Contacts;
 use super::external::ExternalListeners;
-use super::load::{ConfigError, Values};
+use super::load::{ConfigError, Errors, Values};
 use super::peers::{Peer, Peers};
 use super::value::{AddressLimits, LogFilter};
+use crate::data_dir::Mode;
 
 /// The effective settings.
 #[derive(Clone, Debug, Default)]
@@ -42,37 +43,45 @@ pub struct Config {
     pub kraft: Option<super::Kraft>,
     /// Kafka's directories, if `data_dir` is a copy inside them.
     pub(crate) kafka_volume: Option<crate::data_dir::kafka_volume::KafkaVolume>,
+    /// Whether the steps of a start take effect.
+    pub(crate) mode: Mode,
 }
 
 deref_to_settings!(Config);
 
 impl Config {
     pub(super) fn from_values(values: Values) -> Result<Self, ConfigError> {
-        let mut config = Self::default();
+        let (mut config, mut errors) = (Self::default(), Errors::default());
         for spec in SETTINGS {
-            let (name, text) = (spec.name, values.text_or_default(spec));
-            match name {
-                "cluster.peers" => config.cluster_peers = values.parse(name)?,
-                "cluster.join" => config.cluster_join = values.parse(name)?,
-                "advertise" => config.advertise = values.parse(name)?,
-                "external.listeners" => config.external_listeners = values.parse(name)?,
-                "max.connections.per.ip.overrides" => {
-                    config.max_connections_per_ip_overrides = values.parse(name)?;
-                }
-                "log" => config.log = values.parse(name)?,
-                // Each listener parses these two again, with its own overrides.
-                "sasl.kerberos.principal.to.local.rules" => drop(values.parse::<KerberosRules>(name)?),
-                "ssl.principal.mapping.rules" => drop(values.parse::<PrincipalRules>(name)?),
-                _ if !values.is_set(name) && text == spec.default => {}
-                _ => spec
-                    .check(text)
-                    .and_then(|()| config.set(name, text))
-                    .map_err(|detail| values.rejection(spec, detail))?,
-            }
+            errors.note(config.parse_setting(spec, &values));
         }
+        errors.finish()?;
         for (name, text) in values.converted_units() {
             config.set(name, &text).expect("a setting with units has 64 bits");
         }
         Ok(Self { values, ..config })
+    }
+
+    fn parse_setting(&mut self, spec: &SettingDef, values: &Values) -> Result<(), ConfigError> {
+        let (name, text) = (spec.name, values.text_or_default(spec));
+        match name {
+            "cluster.peers" => self.cluster_peers = values.parse(name)?,
+            "cluster.join" => self.cluster_join = values.parse(name)?,
+            "advertise" => self.advertise = values.parse(name)?,
+            "external.listeners" => self.external_listeners = values.parse(name)?,
+            "max.connections.per.ip.overrides" => {
+                self.max_connections_per_ip_overrides = values.parse(name)?
+            }
+            "log" => self.log = values.parse(name)?,
+            // Each listener parses these two again, with its own overrides.
+            "sasl.kerberos.principal.to.local.rules" => drop(values.parse::<KerberosRules>(name)?),
+            "ssl.principal.mapping.rules" => drop(values.parse::<PrincipalRules>(name)?),
+            _ if !values.is_set(name) && text == spec.default => {}
+            _ => spec
+                .check(text)
+                .and_then(|()| self.set(name, text))
+                .map_err(|detail| values.rejection(spec, detail))?,
+        }
+        Ok(())
     }
 }

@@ -1,5 +1,5 @@
-//! Finds a node's settings that a login shell does not have, for `client-properties`: those of the packaged service, or
-//! of a running process.
+//! Finds a node's settings that a login shell does not have, for `client-properties` and `check`: those of the
+//! packaged service, or of a running process.
 
 use std::ffi::OsString;
 use std::io;
@@ -9,7 +9,7 @@ use chronik_client::FileReader;
 
 use super::local_node::node_process;
 use super::sources::{Environment, Flags, Scope, read_values};
-use super::{CONFIG_VARIABLE, Command, ConfigError, PROPERTIES_VARIABLE, Values, command, docs};
+use super::{CONFIG_VARIABLE, Command, Config, ConfigError, PROPERTIES_VARIABLE, Values};
 
 /// The configuration file in `packaging/chronik.service`.
 const CONFIG_FILE: &str = "/etc/chronik/chronik.toml";
@@ -53,6 +53,12 @@ pub(super) fn client_properties(
 
 /// Runs `client-properties` with the settings of the node that has this process id.
 pub(super) fn client_properties_of(pid: u32, read: FileReader<'_>) -> Result<Command, ConfigError> {
+    let (flags, environment) = settings_of(pid, read)?;
+    print(read_values(&flags, &environment, read, Scope::All)?, read)
+}
+
+/// The flags and variables of the node that has this process id. Enters that node's working directory.
+pub(super) fn settings_of(pid: u32, read: FileReader<'_>) -> Result<(Flags, Environment), ConfigError> {
     let unreadable = || {
         ConfigError::Arguments(format!(
             "cannot read the settings of a node from /proc/{pid}; run this beside the running node, as its user"
@@ -61,13 +67,16 @@ pub(super) fn client_properties_of(pid: u32, read: FileReader<'_>) -> Result<Com
     let Some((flags, Some(environment))) = node_process(pid, read) else { return Err(unreadable()) };
     // The node's relative paths start there.
     std::env::set_current_dir(format!("/proc/{pid}/cwd")).map_err(|_| unreadable())?;
-    let values = read_values(&flags, &environment, read, Scope::All)?;
-    print(values, read)
+    Ok((flags, environment))
 }
 
 fn print(values: Values, read: FileReader<'_>) -> Result<Command, ConfigError> {
     let placeholders = values.placeholders().clone();
-    command(docs::CLIENT_PROPERTIES, values, read).map_err(|error| error.hiding(&placeholders))
+    let properties = Config::from_values(values).and_then(|mut config| {
+        config.read_secret_files(read)?;
+        config.client_properties()
+    });
+    properties.map(Command::Print).map_err(|error| error.for_display(&placeholders))
 }
 
 fn read_if_present(path: &str, read: FileReader<'_>) -> Result<Option<Vec<u8>>, ConfigError> {

@@ -55,9 +55,14 @@ impl Config {
             return refuse(CREDENTIAL, "has no secret; expected ID:SECRET");
         }
         if self.iceberg_catalog_url.is_none() {
-            for name in
-                [TOKEN_URL, NAMESPACE, CREDENTIAL, "iceberg.catalog.warehouse", "iceberg.catalog.scope"]
-            {
+            for name in [
+                TOKEN_URL,
+                NAMESPACE,
+                CREDENTIAL,
+                "iceberg.catalog.warehouse",
+                "iceberg.catalog.scope",
+                "iceberg.catalog.ca",
+            ] {
                 if self.values.is_set(name) && self.remote_storage_url.is_some() {
                     let written = self.values.written(name);
                     self.values.warn(format!("{written} has no effect: it applies only with {URL}"));

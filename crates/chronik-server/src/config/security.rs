@@ -137,6 +137,26 @@ impl ListenerSettings {
         self.mechanisms.encrypted.is_empty() && !self.requires_certificate()
     }
 
+    /// The SASL mechanisms that its clients are offered.
+    pub(super) fn offered(&self) -> &[Mechanism] {
+        if self.tls.is_some() { &self.mechanisms.encrypted } else { &self.mechanisms.plain }
+    }
+
+    /// Whether every client must authenticate.
+    pub(crate) fn requires_authentication(&self) -> bool {
+        !self.is_lenient && (self.requires_certificate() || !self.offered().is_empty())
+    }
+
+    /// The protocol that its clients use.
+    pub(super) fn protocol(&self) -> Protocol {
+        match (self.tls.is_some(), self.offered().is_empty()) {
+            (false, true) => Protocol::Plaintext,
+            (true, true) => Protocol::Ssl,
+            (false, false) => Protocol::SaslPlaintext,
+            (true, false) => Protocol::SaslSsl,
+        }
+    }
+
     pub(super) fn requires_certificate(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required)
     }

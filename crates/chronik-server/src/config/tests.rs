@@ -476,6 +476,7 @@ fn load_with_members(variables: &[(&str, &str)], members: &str) -> Result<Config
         | Command::PrintAndWarn { .. }
         | Command::Health(_)
         | Command::ForgetKafka { .. }
+        | Command::Check(_)
         | Command::Quorum(_)) => panic!("{other:?}"),
     }
 }

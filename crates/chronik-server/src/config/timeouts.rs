@@ -140,6 +140,7 @@ mod tests {
             | Command::PrintAndWarn { .. }
             | Command::Health(_)
             | Command::ForgetKafka { .. }
+            | Command::Check(_)
             | Command::Quorum(_)) => panic!("{other:?}"),
         }
     }

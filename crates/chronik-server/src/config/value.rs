@@ -10,20 +10,6 @@ use super::contacts::Contacts;
 use super::external::ExternalListeners;
 use super::peers::Peers;
 
-/// Parses a size such as `512Mi`. `kB`, `MB`, `GB` and `TB` are decimal. The other units are binary, as for the JVM.
-pub(super) fn byte_count(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.find(|char: char| !char.is_ascii_digit())?);
-    let unit = unit.trim_start().to_ascii_lowercase();
-    let (prefix, rest) = unit.split_at_checked(1)?;
-    let exponent = u32::try_from("bkmgt".find(prefix)?).ok()?;
-    let base: u64 = match rest {
-        "" | "i" | "ib" => 1024,
-        "b" => 1000,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(base.pow(exponent))
-}
-
 impl Value for Advertise {
     fn parse(text: &str) -> Result<Self, Invalid> {
         text.parse().map_err(|error: super::advertise::AdvertiseError| Some(error.to_string()))

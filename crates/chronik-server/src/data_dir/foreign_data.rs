@@ -22,7 +22,7 @@ use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_disk::{DirEntry, Disk, RealDisk};
 use chronik_log::{KAFKA_META_PROPERTIES, is_chronik_file, is_kafka_checkpoint};
 
-use crate::data_dir::DataDirError;
+use crate::data_dir::{DataDirError, Mode};
 
 /// Where Kafka 3.3 and later keep their metadata.
 const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
@@ -31,7 +31,7 @@ const LOCK: &str = ".lock";
 
 /// Rejects a data directory that another system has written to, or that a running process has locked. Writes and
 /// creates nothing.
-pub(crate) fn check(path: &Path) -> Result<(), DataDirError> {
+pub(crate) fn check(path: &Path, mode: Mode) -> Result<(), DataDirError> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let holder = RealDisk.lock_holder(&path.join(LOCK));
@@ -40,7 +40,9 @@ pub(crate) fn check(path: &Path) -> Result<(), DataDirError> {
         Ok(Some(Foreign { system, evidence })) => {
             Err(DataDirError::Foreign { path, system, evidence, holder })
         }
-        Ok(None) | Err(_) if holder.is_some() => Err(DataDirError::Locked { path, holder }),
+        Ok(None) | Err(_) if holder.is_some() && mode == Mode::Start => {
+            Err(DataDirError::Locked { path, holder })
+        }
         // The owner cannot be determined. A missing directory, or a file in its place, is handled later.
         Err(source) if !matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Err(DataDirError::Unreadable { path, source })

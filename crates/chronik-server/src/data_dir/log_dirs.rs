@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use chronik_broker::node::METADATA_DIR;
 use chronik_log::{DIR_IDENTITY, NEW_DISK};
 
-use super::DataDirError;
 use super::foreign_data;
 use super::mounts::{Mounts, resolved};
+use super::{DataDirError, Mode};
 
 /// Refuses the data of another system, and a data directory that is empty while the others are in use. A directory
 /// that is only unreadable or locked stays offline instead.
 pub(crate) fn check(data_dir: &Path, log_dirs: &[PathBuf]) -> Result<(), Box<dyn Error>> {
     let others = || log_dirs.iter().filter(|dir| *dir != data_dir);
     for dir in others() {
-        if let Err(error @ DataDirError::Foreign { .. }) = foreign_data::check(dir) {
+        if let Err(error @ DataDirError::Foreign { .. }) = foreign_data::check(dir, Mode::Check) {
             return Err(error.into());
         }
     }

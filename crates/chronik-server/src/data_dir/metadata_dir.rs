@@ -5,14 +5,37 @@
 use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use chronik_broker::node::METADATA_DIR;
-use chronik_disk::{Disk as _, RealDisk};
+use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
+use chronik_disk::{Disk, RealDisk, SimDisk};
 
-use super::{DataDirError, foreign_data, prepare_data_dir, sync_dir};
+use super::{DataDirError, Mode, foreign_data, prepare_data_dir};
 
 /// The prefix of the metadata log's files.
 const WAL_PREFIX: &str = "wal-";
+/// How often a copy is attempted while a running node replaces the log's files.
+const COPY_ATTEMPTS_MAX: usize = 10;
+
+/// Copies the files of the metadata log to the same paths of a disk in memory, so that opening it changes and locks
+/// nothing. The copy of a running node's log looks like the log after a crash.
+pub(crate) fn copy_to_memory(data_dir: &Path) -> io::Result<Arc<dyn Disk>> {
+    let dir = data_dir.join(METADATA_DIR);
+    let list = || -> io::Result<Vec<PathBuf>> {
+        // Closing the lock's file would release a lock of this process.
+        let files = RealDisk.read_dir(&dir)?.into_iter().filter(|it| !it.is_dir && it.name != METADATA_LOCK);
+        Ok(files.map(|file| dir.join(file.name)).collect())
+    };
+    for _ in 0..COPY_ATTEMPTS_MAX {
+        let (copy, paths) = (SimDisk::new(), list()?);
+        copy.create_dir_all(&dir)?;
+        let copied = paths.iter().try_for_each(|path| copy.replace_file(path, &RealDisk.read_file(path)?));
+        if list()? == paths {
+            return copied.map(|()| Arc::new(copy) as Arc<dyn Disk>);
+        }
+    }
+    Err(io::Error::other("its files keep changing; try again"))
+}
 
 /// Whether `dir` holds a metadata log.
 pub(crate) fn has_log(dir: &Path) -> bool {
@@ -37,7 +60,7 @@ fn resolved(path: &Path) -> PathBuf {
 }
 
 /// Links the metadata log of a new node to `metadata_dir`. An existing log stays where it is.
-pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn Error>> {
+pub(crate) fn link(data_dir: &Path, metadata_dir: &Path, mode: Mode) -> Result<(), Box<dyn Error>> {
     let metadata_dir = std::path::absolute(metadata_dir)?;
     if is_inside(&metadata_dir, data_dir) {
         return Ok(());
@@ -62,11 +85,20 @@ pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn E
             .replace("data directory", "metadata directory")
             .replace("CHRONIK_DATA_DIR", "metadata.log.dir")
     };
-    foreign_data::check(&metadata_dir).map_err(in_metadata_dir)?;
-    prepare_data_dir(&target).map_err(in_metadata_dir)?;
-    std::os::unix::fs::symlink(&target, &link).and_then(|()| sync_dir(data_dir)).map_err(|error| {
-        format!("cannot link {} to {}: {error}; remove metadata.log.dir", link.display(), target.display())
-    })?;
+    foreign_data::check(&metadata_dir, mode).map_err(in_metadata_dir)?;
+    prepare_data_dir(&target, mode).map_err(in_metadata_dir)?;
+    if mode == Mode::Check {
+        return Ok(());
+    }
+    std::os::unix::fs::symlink(&target, &link).and_then(|()| RealDisk.sync_dir(data_dir)).map_err(
+        |error| {
+            format!(
+                "cannot link {} to {}: {error}; remove metadata.log.dir",
+                link.display(),
+                target.display()
+            )
+        },
+    )?;
     Ok(())
 }
 
@@ -77,7 +109,8 @@ mod tests {
     #[test]
     fn new_node_links_its_metadata_log_and_an_existing_log_stays() {
         let root = tempfile::tempdir().unwrap();
-        let dir = |name: &str| prepare_data_dir(&root.path().join(name)).unwrap();
+        let dir = |name: &str| prepare_data_dir(&root.path().join(name), Mode::Start).unwrap();
+        let link = |data_dir: &Path, metadata_dir: &Path| link(data_dir, metadata_dir, Mode::Start);
         let (new, metadata) = (dir("new"), root.path().join("metadata"));
         for _start in 0..2 {
             link(&new, &metadata).unwrap();

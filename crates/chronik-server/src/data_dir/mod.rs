@@ -16,11 +16,20 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use chronik_disk::LockHolder;
+use chronik_disk::{Disk as _, LockHolder, RealDisk};
 use rustix::fs::Access;
 use thiserror::Error;
 
 use permissions::{ownership, remedy};
+
+/// Whether the steps of a start take effect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Start,
+    /// For `chronik-server check`: nothing is written or locked, and a running node is no error.
+    Check,
+}
 
 /// Why the data directory cannot be used.
 #[derive(Debug, Error)]
@@ -38,6 +47,15 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
         /// The operating system's error.
+        #[source]
+        source: io::Error,
+    },
+    /// Its file system cannot make files durable.
+    #[error("cannot use the data directory {}: {source} with CHRONIK_DATA_DIR", path.display())]
+    Unsuitable {
+        /// The directory.
+        path: PathBuf,
+        /// The cause and the remedy.
         #[source]
         source: io::Error,
     },
@@ -109,13 +127,28 @@ pub(crate) fn name_of(holder: Option<LockHolder>) -> String {
 }
 
 /// Creates the data directory if necessary, checks that it is writable, and returns its absolute path.
-pub(crate) fn prepare_data_dir(path: &Path) -> Result<PathBuf, DataDirError> {
+pub(crate) fn prepare_data_dir(path: &Path, mode: Mode) -> Result<PathBuf, DataDirError> {
     let path =
         std::path::absolute(path).map_err(|source| DataDirError::Create { path: path.to_owned(), source })?;
     if path.exists() && !path.is_dir() {
         return Err(DataDirError::NotADirectory { path });
     }
-    if let Err(source) = make_dir(&path) {
+    let existing = path.ancestors().find(|it| it.exists()).unwrap_or(&path);
+    let is_missing = existing != path;
+    // Any other failure is reported by the step that needs the sync.
+    if let Err(source) = RealDisk.sync_dir(existing)
+        && source.kind() == io::ErrorKind::Unsupported
+        && rustix::fs::access(existing, Access::WRITE_OK).is_ok()
+    {
+        return Err(DataDirError::Unsuitable { path, source });
+    }
+    if is_missing && mode == Mode::Check {
+        return match rustix::fs::access(existing.join("."), Access::WRITE_OK | Access::EXEC_OK) {
+            Ok(()) => Ok(path),
+            Err(errno) => Err(DataDirError::Create { path, source: errno.into() }),
+        };
+    }
+    if is_missing && let Err(source) = make_dir(&path) {
         return Err(DataDirError::Create { path, source });
     }
     let access = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
@@ -131,18 +164,13 @@ fn make_dir(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
     std::fs::create_dir_all(path)?;
     for parent in missing.into_iter().filter_map(Path::parent) {
-        sync_dir(parent)?;
+        RealDisk.sync_dir(parent)?;
     }
     Ok(())
 }
 
-/// Makes the entries of a directory durable.
-#[expect(clippy::disallowed_methods, reason = "the data directory is created before the `Disk` is set up")]
-fn sync_dir(path: &Path) -> io::Result<()> {
-    std::fs::File::open(path)?.sync_all()
-}
-
-/// Combines a directory's inode and creation time, which a copy of its files does not preserve. It is 0 if unknown.
+/// Combines a directory's inode and creation time, which a copy of its files does not preserve, and a remount of some
+/// network and FUSE file systems neither. It is 0 if unknown.
 pub(crate) fn directory_fingerprint(path: &Path) -> u64 {
     let Ok(metadata) = path.metadata() else { return 0 };
     let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
@@ -155,6 +183,7 @@ mod tests {
 
     #[test]
     fn the_data_directory_is_created_or_rejected() {
+        let prepare_data_dir = |path: &Path| prepare_data_dir(path, Mode::Start);
         let dir = tempfile::tempdir().expect("a directory");
         let made = prepare_data_dir(&dir.path().join("a/b")).expect("made");
         assert!(made.is_absolute() && made.is_dir());
@@ -169,6 +198,6 @@ mod tests {
         let error = prepare_data_dir(&file.path().join("below")).expect_err("below a file");
         assert!(matches!(error, DataDirError::Create { .. }), "{error}");
         let error = prepare_data_dir(Path::new("/proc/nothing/here")).expect_err("/proc is not writable");
-        assert!(matches!(error, DataDirError::Create { .. }), "{error}");
+        assert!(matches!(error, DataDirError::Create { .. } | DataDirError::Unsuitable { .. }), "{error}");
     }
 }

@@ -63,7 +63,7 @@ use crate::threads::{OnPanic, Worker};
 pub use key::Key;
 pub(crate) use login::NodeSessions;
 pub(crate) use registry::RegistryPort;
-pub use site::{Site, serve_console};
+pub use site::{ConsoleSettings, Site, serve_console};
 pub use transport::console_keys;
 
 /// The maximum size of the request line and headers, on all HTTP ports. A token with the largest groups claim has about

@@ -10,7 +10,7 @@ use chronik_admin::{ClientConnection, Event, RemoteReport};
 use chronik_broker::{ClientInfo, Connection};
 use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties, resolve_placeholders};
 use chronik_console::{Access, ClusterTarget, Console, ConsoleHost, OriginGuard};
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::{MetadataLog as _, Roles};
 use chronik_net::tls::{ClientAuth, LiveTls, TlsSettings};
 use chronik_net::{ApiStats, Clock, LATENCY_BOUNDS_US, Socket};
 use chronik_security::{Principal, Secret};
@@ -23,10 +23,10 @@ use super::identity::Providers;
 use super::key::Key;
 use super::login::{Credentials, Logins, Provider, security_of};
 use super::shared_state::SharedState;
-use super::transport::Transports;
+use super::transport::{Transports, console_keys};
 use super::trusted_proxies::TrustedProxies;
 use super::write_keys;
-use crate::config::{Config, ConsoleAccess, ListenerSettings};
+use crate::config::{Config, ConsoleAccess, ListenerSettings, OidcSettings};
 use crate::health::Phase;
 use crate::logging;
 use crate::metrics::Telemetry;
@@ -63,11 +63,42 @@ pub struct Site {
     pub(super) transports: Transports,
 }
 
+/// The console's settings, with the contents of the files that they name.
+#[derive(Debug, Default)]
+pub struct ConsoleSettings {
+    oidc: Option<OidcSettings>,
+    registry: Option<Arc<External>>,
+    /// From `console.client.config`.
+    client: Option<Security>,
+}
+
+impl ConsoleSettings {
+    /// Loads them, unless the node has no HTTP port or no listener for a console to use.
+    pub fn load(config: &Config) -> Result<Self, String> {
+        if !config.has_http_port() || config.roles() == Roles::Controller {
+            return Ok(Self::default());
+        }
+        let oidc = config.oidc_settings(system::read_file).map_err(|error| error.to_string())?;
+        if oidc.is_some() && config.node_proof().is_ok_and(|proof| console_keys(config, &proof).is_none()) {
+            let reason = "console.oidc.issuer.url is set, but the console has no key with which to act for its users; \
+                          set CHRONIK_CLUSTER_SECRET on every node, and remove CHRONIK_SECURITY=off";
+            return Err(reason.to_owned());
+        }
+        let registry = external_registry(config)?;
+        Ok(Self {
+            oidc,
+            registry,
+            client: config.console_client_config.as_deref().map(read_security).transpose()?,
+        })
+    }
+}
+
 impl Site {
     /// Builds a node's site. `is_loopback` is whether the HTTP port listens only on loopback. `kafka` are the sockets
     /// of the Kafka listeners.
     pub fn of_node(
         config: &Config,
+        ConsoleSettings { oidc, registry, client }: ConsoleSettings,
         is_loopback: bool,
         kafka: &[Socket],
         telemetry: &Arc<Telemetry>,
@@ -93,12 +124,6 @@ impl Site {
         let listeners = config.listener_settings().map_err(|error| error.to_string())?;
         let accepts_passwords = listeners.iter().any(ListenerSettings::accepts_password_alone);
         let is_on_by_default = if with_login.is_some() { accepts_passwords } else { is_loopback };
-        let oidc = config.oidc_settings(system::read_file).map_err(|error| error.to_string())?;
-        if oidc.is_some() && keys.is_none() {
-            let reason = "console.oidc.issuer.url is set, but the console has no key with which to act for its users; \
-                          set CHRONIK_CLUSTER_SECRET on every node, and remove CHRONIK_SECURITY=off";
-            return Err(reason.to_owned());
-        }
         let access = match config.console {
             Some(ConsoleAccess::Off) => None,
             Some(ConsoleAccess::Metadata) => Some(Access::Metadata),
@@ -106,7 +131,6 @@ impl Site {
             Some(ConsoleAccess::Write) => Some(Access::Write),
             None => (is_on_by_default || oidc.is_some()).then_some(Access::Read),
         };
-        let registry = external_registry(config)?;
         let console = |security: Security| {
             let bootstrap = Bootstrap {
                 addresses: addresses.clone(),
@@ -136,8 +160,8 @@ impl Site {
         let tls = listeners.iter().find_map(|listener| listener.tls.clone());
         let accepts_anonymous =
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
-        let shared = match &config.console_client_config {
-            Some(path) => read_security(path)?,
+        let shared = match client {
+            Some(security) => security,
             // With node keys, the console does not need the CA of the listener's certificate.
             None if console_listener.security.tls.is_some() && accepts_anonymous => {
                 local(Principal::anonymous())

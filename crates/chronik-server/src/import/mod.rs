@@ -21,7 +21,7 @@ use thiserror::Error;
 
 use crate::config::{Config, Directory};
 use crate::data_dir::kafka_volume::{COPY_DIR, CopyState, KafkaVolume, Locks, MARKER, Marker, UNFINISHED};
-use crate::data_dir::{DataDirError, name_of, permissions};
+use crate::data_dir::{DataDirError, Mode, name_of, permissions};
 use crate::health::Health;
 use crate::memory::MIB;
 use crate::os::{signals, system};
@@ -89,12 +89,14 @@ pub(crate) struct Import {
 /// Plans the import of the node's volume, or checks that an earlier import is still current.
 pub(crate) fn prepare(config: &Config) -> Result<Import, ImportError> {
     let Some(volume) = &config.kafka_volume else { return Ok(Import::default()) };
-    if let Some(holder) = volume.lock_holder() {
+    if let Some(holder) = volume.lock_holder().filter(|_| config.mode == Mode::Start) {
         return Err(ImportError::InUse { dir: volume.log_dir.clone(), holder: Some(holder) });
     }
     let state =
         volume.state().map_err(|source| DataDirError::Unreadable { path: volume.copy_dir(), source })?;
     let diverged = |cause: String| ImportError::Diverged { volume: volume.clone(), cause };
+    let lock =
+        |volume: &KafkaVolume| if config.mode == Mode::Start { lock(volume) } else { Ok(Locks::new()) };
     // Taking the lock creates its file, so refusals come first. Kafka or another node may run in between.
     let (plan, locks) = match state {
         CopyState::NotStarted | CopyState::Imported(_) | CopyState::Unmarked if !volume.has_kafka() => {
@@ -183,8 +185,16 @@ impl Import {
         self.due.is_some()
     }
 
+    /// Logs the warnings about an import that is due.
+    pub(crate) fn warn(&self) {
+        for warning in self.due.iter().flat_map(|(_, plan)| &plan.warnings) {
+            tracing::warn!(name: PROGRESS, "{warning}");
+        }
+    }
+
     /// Runs the import if it is due. The data directory and its link to the metadata directory must exist.
     pub(crate) fn run(&mut self, config: &Config, health: &Health, clock: Clock) -> Result<(), ImportError> {
+        self.warn();
         let Some((volume, plan)) = self.due.take() else { return Ok(()) };
         let (dir, started) = (volume.copy_dir(), clock.monotonic());
         tracing::info!(
@@ -197,9 +207,6 @@ impl Import {
             plan.logs.len(),
             plan.copy_bytes().div_ceil(MIB)
         );
-        for warning in &plan.warnings {
-            tracing::warn!(name: PROGRESS, "{warning}");
-        }
         let unfinished = dir.join(UNFINISHED);
         let created = RealDisk.open(&unfinished, OpenMode::Create).and_then(|_| RealDisk.sync_dir(&dir));
         created.map_err(failed("create", &unfinished))?;

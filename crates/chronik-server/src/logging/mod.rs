@@ -77,6 +77,21 @@ pub fn start(filter: &LogFilter, format: LogFormat, clock: Clock) -> io::Result<
     Ok(loggers)
 }
 
+/// Instead of [`start`]: passes the text of each warning and error of the process to `report`, and logs nothing.
+pub(crate) fn report_warnings(report: impl Fn(String) + Send + Sync + 'static) {
+    let subscriber = tracing_subscriber::registry().with(Messages(report).with_filter(LevelFilter::WARN));
+    // A test in the same process may have set it already.
+    drop(tracing::subscriber::set_global_default(subscriber));
+}
+
+struct Messages<W>(W);
+
+impl<S: Subscriber, W: Fn(String) + 'static> Layer<S> for Messages<W> {
+    fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
+        (self.0)(message(event));
+    }
+}
+
 /// Queues text for standard output, after all earlier lines. Never blocks.
 pub(crate) fn print(text: String) {
     if let Some(output) = OUTPUT.get() {
@@ -148,12 +163,16 @@ impl<S: Subscriber, W: Fn(String) + 'static> Layer<S> for Lines<W> {
     }
 }
 
-fn text_line(now: TimestampMs, event: &Event<'_>) -> String {
+fn message(event: &Event<'_>) -> String {
     let mut fields = TextFields::default();
     event.record(&mut fields);
+    for_text_line(&(fields.message + &fields.others))
+}
+
+fn text_line(now: TimestampMs, event: &Event<'_>) -> String {
     let metadata = event.metadata();
     let time = LogTime::of(now);
-    let text = for_text_line(&(fields.message + &fields.others));
+    let text = message(event);
     format!("[{time}] {} {text} ({})\n", metadata.level(), metadata.target())
 }
 

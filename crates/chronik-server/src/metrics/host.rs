@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use chronik_net::Socket;
-use chronik_net::tls::ClientAuth;
 
 use super::exposition::Exposition;
 use crate::config::ListenerSettings;
@@ -30,16 +29,11 @@ impl Host {
     ) -> Self {
         let listeners = sockets.iter().filter_map(|socket| {
             let settings = settings.iter().find(|settings| settings.name == socket.name)?;
-            Some((socket.socket.local_addr().ok()?, requires_authentication(settings)))
+            Some((socket.socket.local_addr().ok()?, settings.requires_authentication()))
         });
         let mounts = read(Path::new("/proc/self/mounts")).unwrap_or_default();
         let file_system = data_dir.canonicalize().ok().and_then(|path| file_system(&mounts, &path));
         Self { file_system, listeners: listeners.collect(), memory }
-    }
-
-    /// Whether any listener requires authentication.
-    pub(crate) fn has_authentication(&self) -> bool {
-        self.listeners.iter().any(|(_, is_required)| *is_required)
     }
 }
 
@@ -75,16 +69,6 @@ pub(super) fn collect(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {
         }
     }
     Ok(())
-}
-
-fn requires_authentication(settings: &ListenerSettings) -> bool {
-    let authenticates = match &settings.tls {
-        Some(tls) => {
-            matches!(tls.client_auth, ClientAuth::Required) || !settings.mechanisms.encrypted.is_empty()
-        }
-        None => !settings.mechanisms.plain.is_empty(),
-    };
-    authenticates && !settings.is_lenient
 }
 
 /// The type of the innermost mount that contains `path`. A later mount at the same mount point hides an earlier one.

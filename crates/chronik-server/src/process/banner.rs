@@ -9,7 +9,7 @@ use chronik_metadata::Roles;
 use chronik_types::log_event::PROGRESS;
 
 use super::LOGGER;
-use crate::config::{Config, LogFormat, Peer, SecurityMode, is_loopback};
+use crate::config::{Config, LogFormat, Peer, is_loopback};
 use crate::logging;
 use crate::memory::MIB;
 
@@ -31,41 +31,12 @@ pub(super) fn log_configuration(config: &Config, memory_source: &str) {
         "Memory budget: {} MiB, from {memory_source}",
         config.memory().total / MIB
     );
-    match config.values.sources() {
-        [] => tracing::info!(name: PROGRESS, target: LOGGER, "Configuration: the defaults"),
-        sources => {
-            let sources = sources.join(", overridden by ");
-            tracing::info!(name: PROGRESS, target: LOGGER, "Configuration: {sources}");
-        }
-    }
+    tracing::info!(name: PROGRESS, target: LOGGER, "Configuration: {}", config.values.describe_sources());
     for note in config.values.notes() {
         tracing::info!(name: PROGRESS, target: LOGGER, "{note}");
     }
-    if config.values.is_set("replication.factor")
-        && config.min_insync_replicas > config.replication_factor.into()
-    {
-        tracing::warn!(
-            name: PROGRESS,
-            target: LOGGER,
-            "min.insync.replicas is {}, but new topics have a replication factor of {}; as in Kafka, acks=all \
-             requires no more replicas than a partition has",
-            config.min_insync_replicas,
-            config.replication_factor
-        );
-    }
     for warning in config.values.warnings() {
         tracing::warn!(name: PROGRESS, target: LOGGER, "{warning}");
-    }
-    if config.security_mode() != SecurityMode::Off
-        && config.tls_cert.is_none()
-        && config.ssl_keystore_location.is_none()
-    {
-        tracing::warn!(
-            name: PROGRESS,
-            target: LOGGER,
-            "Clients authenticate without TLS: passwords are not transmitted, but records can be read and \
-             modified in transit. Set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY"
-        );
     }
 }
 

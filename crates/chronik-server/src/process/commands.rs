@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use super::{Context, EXIT_FAILURE, EXIT_USAGE, LOGGER, Node, start_and_wait};
+use super::{Context, EXIT_FAILURE, EXIT_USAGE, LOGGER, Node, check, start_and_wait};
 use crate::config::{self, Command};
 use crate::data_dir::permissions;
 use crate::http_client::{HealthCheck, Url};
@@ -51,6 +51,7 @@ pub fn run(
     }
     let config = match command {
         Ok(Command::Run(config)) => *config,
+        Ok(Command::Check(loaded)) => return check::run(loaded),
         Ok(Command::Print(text)) => return print(&text),
         Ok(Command::PrintAndWarn { text, warning }) => {
             write_to(io::stderr(), format!("chronik-server: {warning}\n").as_bytes());
@@ -84,7 +85,7 @@ pub fn run(
     code
 }
 
-fn print(text: &str) -> ExitCode {
+pub(super) fn print(text: &str) -> ExitCode {
     match io::stdout().lock().write_all(text.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::from(EXIT_FAILURE),
@@ -123,9 +124,9 @@ fn print_report(report: Result<String, Box<dyn Error>>) -> ExitCode {
     }
 }
 
-/// Flushes the log, then prints the error on one line of standard error, with every cause that its text omits.
-pub(super) fn print_error(error: &dyn Error) {
-    let mut line = format!("chronik-server: {error}");
+/// An error on one line, with every cause that its text omits.
+pub(super) fn describe_error(error: &dyn Error) -> String {
+    let mut line = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
         let cause_text = cause.to_string();
@@ -135,7 +136,12 @@ pub(super) fn print_error(error: &dyn Error) {
         }
         source = cause.source();
     }
-    let line = logging::for_text_line(&line) + "\n";
+    logging::for_text_line(&line)
+}
+
+/// Flushes the log, then prints the error on standard error.
+pub(super) fn print_error(error: &dyn Error) {
+    let line = format!("chronik-server: {}\n", describe_error(error));
     logging::flush();
     // The write may block if the pipe is not read, so it runs on a thread. The channel closes when that thread ends.
     let (written, end) = std::sync::mpsc::channel::<()>();

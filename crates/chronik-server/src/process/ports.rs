@@ -10,9 +10,10 @@ use chronik_types::log_event::PROGRESS;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 
+use super::preflight::Loaded;
 use super::{ClusterContext, LOGGER};
-use crate::config::{Config, ConsoleAccess};
-use crate::http::{self, HttpPort, RegistryPort, Site};
+use crate::config::Config;
+use crate::http::{self, ConsoleSettings, HttpPort, RegistryPort, Site};
 use crate::listeners::{CONTROLLER_CONNECTIONS_MAX, Listeners};
 use crate::metrics::Telemetry;
 use crate::os::supervisor;
@@ -41,7 +42,8 @@ pub(super) struct Ports {
     pub(super) controller: Option<ControllerListener>,
     pub(super) cluster: Option<ClusterContext>,
     pub(super) cluster_runtimes: Option<ClusterRuntimes>,
-    pub(super) http: Option<HttpPort>,
+    http: Option<HttpPort>,
+    console: ConsoleSettings,
     registry: Option<RegistryPort>,
 }
 
@@ -57,6 +59,7 @@ impl Ports {
     /// Binds all ports, and records the chosen ones in `config`.
     pub(super) fn bind(
         config: &mut Config,
+        Loaded { security, listeners, console }: Loaded,
         runtime: &Runtime,
         blocking_threads: usize,
     ) -> Result<Self, Box<dyn Error>> {
@@ -72,10 +75,9 @@ impl Ports {
         let addresses: Vec<SocketAddr> =
             sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
         let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-        let security = NodeSecurity::open(config)?;
         let (mut cluster, cluster_runtimes) =
             bind_raft_port(config, threads, blocking_threads, &security)?.unzip();
-        let (listeners, sockets) = Listeners::bind(config, runtime, sockets, &security)?;
+        let sockets = listeners.bind(config, runtime, sockets)?;
         let listeners = Arc::new(listeners);
         let controller = listeners.controller().zip(cluster.as_mut()).map(|((name, security), cluster)| {
             let (sender, streams) = mpsc::channel(CONTROLLER_CONNECTIONS_MAX as usize);
@@ -95,6 +97,7 @@ impl Ports {
             cluster,
             cluster_runtimes,
             http,
+            console,
             registry,
         })
     }
@@ -108,8 +111,11 @@ impl Ports {
         on_panic: &OnPanic,
     ) -> Result<HttpServers, Box<dyn Error>> {
         let (http, registry, sockets) = (self.http.take(), self.registry.take(), &self.sockets);
-        let (http_worker, console_url) =
-            http.map(|http| serve_http(http, config, sockets, telemetry, on_panic)).transpose()?.unzip();
+        let console = std::mem::take(&mut self.console);
+        let (http_worker, console_url) = http
+            .map(|http| serve_http(http, config, console, sockets, telemetry, on_panic))
+            .transpose()?
+            .unzip();
         let connections_max = config.file_shares(open_files_max).registry;
         let serve = |port: RegistryPort| {
             port.serve(config, sockets, connections_max, telemetry, Arc::clone(on_panic))
@@ -148,8 +154,7 @@ fn bind_raft_port(
 /// Binds the HTTP port, if there is one, and records it in `config`, where other nodes and tools look it up.
 fn bind_http(config: &mut Config) -> Result<Option<HttpPort>, Box<dyn Error>> {
     let http = match config.http_port {
-        None if config.console == Some(ConsoleAccess::Off) => None,
-        None => http::open_default(),
+        None => config.has_http_port().then(http::open_default).flatten(),
         Some(port) => Some(http::open(&config.http_bind.as_ref().unwrap_or(&config.bind).0, port)?),
     };
     if let Some(address) = http.as_ref().and_then(|http| http.addresses().into_iter().next()) {
@@ -162,13 +167,14 @@ fn bind_http(config: &mut Config) -> Result<Option<HttpPort>, Box<dyn Error>> {
 fn serve_http(
     http: HttpPort,
     config: &Config,
+    console: ConsoleSettings,
     sockets: &[Socket],
     telemetry: &Arc<Telemetry>,
     on_panic: &OnPanic,
 ) -> Result<(Worker, Option<String>), Box<dyn Error>> {
     let listening: Vec<String> = http.addresses().iter().map(ToString::to_string).collect();
     let is_loopback = http.addresses().iter().all(|address| address.ip().is_loopback());
-    let site = Site::of_node(config, is_loopback, sockets, telemetry)?;
+    let site = Site::of_node(config, console, is_loopback, sockets, telemetry)?;
     site.check_identity_provider();
     let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
     let console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);

@@ -87,13 +87,6 @@ impl Setup {
         let host = Host::new(data_dir, &ports.sockets, &config.listener_settings()?, config.memory());
         if let Some(token) = config.token_for_metrics() {
             telemetry.set_token(token);
-        } else if ports.http.is_some() && host.has_authentication() {
-            tracing::warn!(
-                name: PROGRESS,
-                target: LOGGER,
-                "Kafka clients must authenticate, but anyone who reaches the HTTP port can read /metrics, /metrics/clients \
-                 and /cluster, which name topics, groups and clients. Set CHRONIK_METRICS_TOKEN"
-            );
         }
         telemetry.set_host(host, runtime.metrics());
         for certificate in certificates.iter().chain(&ports.security.certificates) {
@@ -113,10 +106,17 @@ impl Setup {
 
 /// Sizes the settings and the allocator for the available memory, before any thread starts. Returns the name of the
 /// limit that applies.
-fn fit_to_memory(config: &mut Config, limits: &MemoryLimits) -> &'static str {
+pub(super) fn fit_to_memory(config: &mut Config, limits: &MemoryLimits) -> &'static str {
     let threads = config.num_network_threads.unwrap_or_else(system::core_count);
     let (available_bytes, limit_name) = limits.available(threads.max(memory::LIMITED_BLOCKING_THREADS_MAX));
     let source = if config.memory_bytes.is_some() { "memory.bytes" } else { limit_name };
+    if config.memory_bytes.is_some_and(|bytes| available_bytes < bytes) {
+        let written = config.values.written("memory.bytes");
+        config.values.warn(format!(
+            "{written} is more than the {} MiB that {limit_name} allows, so this node may run out of memory; lower it",
+            available_bytes / memory::MIB
+        ));
+    }
     config.fit_to_memory(available_bytes);
     allocator::configure(config.memory().total, limits.address_space_bytes(), threads);
     source

@@ -12,6 +12,8 @@ use std::time::Duration;
 use chronik_broker::{AuditLog, RecentLines};
 use chronik_net::Clock;
 use chronik_types::NodeId;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 
 use crate::logging::try_write_to;
 use crate::os::platform::host_name;
@@ -46,21 +48,7 @@ impl AuditWriter {
         clock: Clock,
         cluster_id: impl Fn() -> Option<String> + Send + 'static,
     ) -> Result<Self, String> {
-        if NOT_FILES.iter().any(|word| path.as_os_str().eq_ignore_ascii_case(word)) {
-            return Err(format!(
-                "audit.log (CHRONIK_AUDIT_LOG) is '{}', and should be a file's path or {STDOUT}; to disable the audit \
-                 log, leave it unset",
-                path.display()
-            ));
-        }
-        let mut output = Output { path: path.to_owned(), ..Output::default() };
-        output.open().map_err(|error| {
-            format!(
-                "cannot open the audit log {}: {error}; set audit.log (CHRONIK_AUDIT_LOG) to a file that this user may \
-                 read and write, in an existing directory, or to {STDOUT}",
-                path.display()
-            )
-        })?;
+        let mut output = Output::at(path, Output::open)?;
         let ((log, woken), (running, ended)) = (AuditLog::start(node, clock.now()), channel());
         if let Some(name) = host_name() {
             log.host_name.get_or_init(|| name);
@@ -72,6 +60,24 @@ impl AuditWriter {
             drop(running);
         });
         spawned.map(|_| writer).map_err(|error| format!("cannot start the audit log's thread: {error}"))
+    }
+
+    /// Fails as [`Self::start`] would, but creates nothing. A start creates `data_dir` before it.
+    pub(crate) fn check(path: &Path, data_dir: &Path) -> Result<(), String> {
+        let probe = |output: &mut Output| {
+            if output.is_stdout() {
+                return Ok(());
+            }
+            let path = std::path::absolute(path)?;
+            let dir = path.parent().unwrap_or(&path);
+            Ok(match path.metadata() {
+                Ok(found) if found.is_dir() => Err(Errno::ISDIR),
+                Ok(_) => access(&path, Access::READ_OK | Access::WRITE_OK),
+                Err(_) if !dir.exists() && std::path::absolute(data_dir)?.starts_with(dir) => Ok(()),
+                Err(_) => access(dir.join("."), Access::WRITE_OK),
+            }?)
+        };
+        Output::at(path, probe).map(drop)
     }
 }
 
@@ -99,6 +105,26 @@ struct Output {
 }
 
 impl Output {
+    /// The output at the path of `audit.log`, once `open` has succeeded.
+    fn at(path: &Path, open: impl FnOnce(&mut Self) -> io::Result<()>) -> Result<Self, String> {
+        if NOT_FILES.iter().any(|word| path.as_os_str().eq_ignore_ascii_case(word)) {
+            return Err(format!(
+                "audit.log (CHRONIK_AUDIT_LOG) is '{}', and should be a file's path or {STDOUT}; to disable the audit \
+                 log, leave it unset",
+                path.display()
+            ));
+        }
+        let mut output = Self { path: path.to_owned(), ..Self::default() };
+        open(&mut output).map_err(|error| {
+            format!(
+                "cannot open the audit log {}: {error}; set audit.log (CHRONIK_AUDIT_LOG) to a file that this user may \
+                 read and write, in an existing directory, or to {STDOUT}",
+                path.display()
+            )
+        })?;
+        Ok(output)
+    }
+
     fn run(
         &mut self,
         log: &AuditLog,

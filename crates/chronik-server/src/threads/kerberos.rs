@@ -71,18 +71,17 @@ impl Exchange {
     }
 }
 
-/// Checks a listener's keytab and starts its thread, which is not joined: it may be blocked on a file.
+/// Checks a listener's keytab and `krb5.conf`, without writing. Returns its acceptor and the default realm.
 #[expect(
     clippy::disallowed_methods,
     reason = "the library reads its configuration from the real file system"
 )]
-pub(crate) fn start_kerberos(
+pub(crate) fn check_kerberos(
     listener: &str,
-    settings: KerberosSettings,
+    settings: &KerberosSettings,
     metadata_dir: &Path,
-    on_panic: &OnPanic,
-) -> Result<KerberosAcceptor, Box<dyn Error>> {
-    let KerberosSettings { keytab, principal, rules, config_file } = settings;
+) -> Result<(Acceptor, String), Box<dyn Error>> {
+    let KerberosSettings { keytab, principal, config_file, .. } = settings.clone();
     let failed = |error| format!("cannot start Kerberos on the listener {listener}: {error}");
     // The library skips a file that it cannot read.
     if let Some(path) = config_file {
@@ -98,8 +97,19 @@ pub(crate) fn start_kerberos(
     acceptor
         .check()
         .map_err(|error| format!("{}; correct keyTab and principal in its JAAS entry", failed(error)))?;
+    Ok((acceptor, default_realm))
+}
+
+/// Starts a listener's thread, which is not joined: it may be blocked on a file.
+pub(crate) fn start_kerberos(
+    listener: &str,
+    settings: KerberosSettings,
+    metadata_dir: &Path,
+    on_panic: &OnPanic,
+) -> Result<KerberosAcceptor, Box<dyn Error>> {
+    let (acceptor, default_realm) = check_kerberos(listener, &settings, metadata_dir)?;
     let free_bytes = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
-    let service = Arc::new(Service { acceptor, rules, default_realm, free_bytes });
+    let service = Arc::new(Service { acceptor, rules: settings.rules, default_realm, free_bytes });
     let (jobs, queued) = sync_channel::<Job>(QUEUED_MAX);
     let on_panic = Arc::clone(on_panic);
     std::thread::Builder::new().name("kerberos".to_owned()).spawn(move || {

@@ -18,7 +18,7 @@ pub use cleaner::start_cleaner;
 pub(crate) use directory_watch::start_directory_watch;
 pub(crate) use disk_health::{DiskWatch, monitor_disk, start_disk_watch};
 pub(crate) use job_pool::JobPool;
-pub(crate) use kerberos::start_kerberos;
+pub(crate) use kerberos::{check_kerberos, start_kerberos};
 pub use metadata::{MetadataThread, start_metadata};
 pub(crate) use passwords::start_passwords;
 pub(crate) use sync_pool::start_sync_pool;

@@ -55,7 +55,9 @@ fn with_node(flags: &[&str], test: impl FnOnce(&Browser)) {
     let socket = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let sockets = [Socket { name: None, security, socket, waiting: VecDeque::new() }];
     let telemetry = Telemetry::new(Clock::start(), 1);
-    let site = Site::of_node(&config, false, &sockets, &telemetry).unwrap();
+    let site =
+        Site::of_node(&config, http::ConsoleSettings::load(&config).unwrap(), false, &sockets, &telemetry)
+            .unwrap();
     let node = start(*config, Arc::clone(&telemetry)).unwrap();
     telemetry.health.enter(Phase::Serving);
     let port = http::open("127.0.0.1", 0).unwrap();

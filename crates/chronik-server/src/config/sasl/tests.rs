@@ -30,6 +30,7 @@ fn read(properties: &str, jaas: impl AsRef<[u8]>) -> Result<Config, String> {
         | Command::PrintAndWarn { .. }
         | Command::Health(_)
         | Command::ForgetKafka { .. }
+        | Command::Check(_)
         | Command::Quorum(_)) => panic!("{other:?}"),
     }
 }

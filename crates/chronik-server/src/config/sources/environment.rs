@@ -8,7 +8,7 @@ use chronik_broker::config::kafka_broker_configs;
 use chronik_config::{SETTINGS, env_name};
 
 use super::{Scope, Setting};
-use crate::config::load::{ConfigError, Origin, translated_names};
+use crate::config::load::{ConfigError, Errors, Origin, translated_names};
 use crate::config::{CONFIG_VARIABLE, PROPERTIES_VARIABLE};
 
 const PREFIX: &str = "CHRONIK_";
@@ -84,7 +84,7 @@ impl Environment {
     }
 
     /// The settings in `CHRONIK_*` variables.
-    pub(super) fn chronik_settings(&self, scope: Scope) -> Result<Vec<Setting>, ConfigError> {
+    pub(super) fn chronik_settings(&self, scope: Scope, errors: &mut Errors) -> Vec<Setting> {
         let names: BTreeMap<String, &str> = SETTINGS
             .iter()
             .flat_map(|spec| [Some(spec.name), spec.alias])
@@ -95,23 +95,26 @@ impl Environment {
         let mut settings = Vec::new();
         for (variable, value) in self.starting_with(PREFIX) {
             if [CONFIG_VARIABLE, PROPERTIES_VARIABLE].contains(&variable) {
-                value?;
+                errors.note(value);
             } else if let Some(name) = names.get(variable) {
                 if scope.includes(name) {
-                    settings.push(Setting::new(name, Origin::Environment, value?));
+                    settings
+                        .extend(errors.note(value).map(|text| Setting::new(name, Origin::Environment, text)));
                 }
             } else if let Some(rest) = variable.strip_prefix(PROVIDER_VARIABLES) {
                 let name = format!("config.providers{}", rest.to_ascii_lowercase().replace('_', "."));
-                settings.push(Setting::new(&name, Origin::Environment, value?));
+                settings
+                    .extend(errors.note(value).map(|text| Setting::new(&name, Origin::Environment, text)));
             } else if scope == Scope::All && !is_for_another_program(variable) {
                 if kafka_broker_configs().iter().any(|name| env_name(name) == variable) {
-                    return Err(ConfigError::Unsupported { written: variable.to_owned() });
+                    errors.add(ConfigError::Unsupported { written: variable.to_owned() });
+                    continue;
                 }
                 let suggestion = similar_name(variable, names.keys().cloned());
-                return Err(ConfigError::Unknown { written: variable.to_owned(), suggestion });
+                errors.add(ConfigError::Unknown { written: variable.to_owned(), suggestion });
             }
         }
-        Ok(settings)
+        settings
     }
 }
 

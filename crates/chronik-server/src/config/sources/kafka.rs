@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Setting;
-use crate::config::load::{ConfigError, Origin, SettingSource, Values};
+use crate::config::load::{ConfigError, Errors, Origin, SettingSource, Values};
 use crate::config::security::reject_plugin;
 use crate::config::timeouts::{KAFKA_TIMEOUTS, fit_kafka_timeouts};
 use crate::config::verdicts::{self, Outcome};
@@ -79,8 +79,8 @@ impl KafkaSettings {
     }
 
     /// Returns the settings that take effect. Adds a warning for each harmless or unknown one, and rejects the others.
-    pub(super) fn into_honoured(mut self, values: &mut Values) -> Result<Vec<Setting>, ConfigError> {
-        self.merge_node_ids()?;
+    pub(super) fn into_honoured(mut self, values: &mut Values, errors: &mut Errors) -> Vec<Setting> {
+        errors.note(self.merge_node_ids());
         self.merge_directories();
         self.apply_special_values(values);
         self.fit_timeouts(values);
@@ -88,7 +88,9 @@ impl KafkaSettings {
         let mut honoured = Vec::new();
         for setting in self.0.values() {
             let Setting { written, text } = setting;
-            reject_plugin(written, text)?;
+            if errors.note(reject_plugin(written, text)).is_none() {
+                continue;
+            }
             match verdicts::judge(&written.name, text, |name| self.text(name)) {
                 Outcome::Honoured => honoured.push(setting.clone()),
                 Outcome::Equivalent => values.ignore(setting),
@@ -104,13 +106,11 @@ impl KafkaSettings {
                     values.ignore(setting);
                 }
                 Outcome::Refused { reason, remedy } => {
-                    return Err(ConfigError::Unprotected(format!(
-                        "{written} is set, but {reason}; {remedy}"
-                    )));
+                    errors.add(ConfigError::Unprotected(format!("{written} is set, but {reason}; {remedy}")));
                 }
             }
         }
-        Ok(honoured)
+        honoured
     }
 
     /// Keeps one of `node.id` and `broker.id`. Kafka's default for both is -1.

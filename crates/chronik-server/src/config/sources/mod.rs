@@ -21,15 +21,17 @@ mod wurstmeister;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use chronik_admin::without_units;
 use chronik_client::{ConfigProviders, FileReader, is_provider_setting, is_secret_setting};
 use chronik_config::SettingDef;
 
 pub(super) use environment::Environment;
 pub(super) use image::ImageSettings;
+pub(super) use volumes::{KAFKA_DATA_DIRS, OWN_DATA_DIR};
 pub(crate) use wurstmeister::InitialTopic;
 
-use super::load::{self, ConfigError, Origin, SettingSource, Values};
-use super::{CONFIG_VARIABLE, Directory, PROPERTIES_VARIABLE, encoding, properties, verdicts};
+use super::load::{self, ConfigError, Errors, Origin, SettingSource, Values};
+use super::{CONFIG_VARIABLE, Config, Directory, PROPERTIES_VARIABLE, encoding, properties, verdicts};
 use kafka::KafkaSettings;
 
 /// A setting as one source gives it.
@@ -124,7 +126,8 @@ pub(super) fn read_values(
         values.set_default("num.partitions", "1");
         values.set_default("replica.selector.class", "");
     }
-    let own_variables = environment.chronik_settings(scope)?;
+    let mut errors = Errors::default();
+    let own_variables = environment.chronik_settings(scope, &mut errors);
     let own_flags = flags.settings.iter().map(|(name, text)| Setting::new(name, Origin::Flag, text));
     if !own_variables.is_empty() {
         values.add_source("CHRONIK_* variables".to_owned());
@@ -138,7 +141,13 @@ pub(super) fn read_values(
 
     let placeholders = resolve_placeholders(&mut kafka, &mut own, environment, read)?;
     values.set_placeholders(placeholders.clone());
-    merge(kafka, own, &mut values).map_err(|error| error.hiding(&placeholders))?;
+    for Setting { written, text } in kafka.iter_mut().chain(&mut own) {
+        // A value that cannot be read is rejected later, and only if it takes effect.
+        if let Ok(number) = without_units(&written.name, text) {
+            *text = number;
+        }
+    }
+    merge(kafka, own, &mut values, errors).map_err(|error| error.for_display(&placeholders))?;
     values.choose_among_log_dirs()?;
     if environment.is_in_image() {
         image::apply_defaults(&mut values, read);
@@ -179,7 +188,7 @@ fn keep_earlier_data_dir(
 }
 
 /// The precedence of a source, and whether it follows Kafka's rules.
-fn rank(origin: &Origin, is_kafka: bool) -> (u8, bool) {
+pub(super) fn rank(origin: &Origin, is_kafka: bool) -> (u8, bool) {
     let rank = match origin {
         Origin::Default => 0,
         Origin::File(_) if is_kafka => 1,
@@ -192,9 +201,14 @@ fn rank(origin: &Origin, is_kafka: bool) -> (u8, bool) {
     (rank, is_kafka)
 }
 
-/// Sets all values in order of precedence.
-fn merge(kafka: KafkaSettings, own: Vec<Setting>, values: &mut Values) -> Result<(), ConfigError> {
-    let kafka = kafka.into_honoured(values)?.into_iter().map(|setting| (true, setting));
+/// Sets all values in order of precedence. `errors` are those of the sources.
+fn merge(
+    kafka: KafkaSettings,
+    own: Vec<Setting>,
+    values: &mut Values,
+    mut errors: Errors,
+) -> Result<(), ConfigError> {
+    let kafka = kafka.into_honoured(values, &mut errors).into_iter().map(|setting| (true, setting));
     let mut all: Vec<((u8, bool), Setting)> = kafka
         .chain(own.into_iter().map(|setting| (false, setting)))
         .map(|(is_kafka, setting)| (rank(&setting.written.origin, is_kafka), setting))
@@ -203,11 +217,15 @@ fn merge(kafka: KafkaSettings, own: Vec<Setting>, values: &mut Values) -> Result
     // Kafka's sources are one configuration, so their listener settings are translated together.
     for source in all.chunk_by(|(one, _), (next, _)| one == next || one.1 && next.1) {
         for (_, Setting { written, text }) in source {
-            values.set(&written.name, written.origin.clone(), text)?;
+            errors.note(values.set(&written.name, written.origin.clone(), text));
         }
-        values.end_source()?;
+        errors.note(values.end_source());
     }
-    values.end()
+    if errors.is_empty() {
+        return values.end();
+    }
+    errors.note(Config::from_values(values.clone()));
+    errors.finish()
 }
 
 /// Resolves the placeholders of config providers in the settings that take effect, and removes the providers' own

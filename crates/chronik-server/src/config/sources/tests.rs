@@ -226,7 +226,7 @@ fn memory_bytes_takes_units() {
     for (size, bytes) in [("512Mi", 512 << 20), ("2g", 2 << 30), ("1 GiB", 1 << 30), ("500MB", 500_000_000)] {
         assert_eq!(config("", &format!("CHRONIK_MEMORY_BYTES={size}"), &[]).memory_bytes, Some(bytes));
     }
-    for size in ["1.5G", "Mi", "512X", "99999999999T", "512ö"] {
+    for size in ["1,5G", "Mi", "512X", "99999999999T", "512ö"] {
         assert_refused("", &format!("CHRONIK_MEMORY_BYTES={size}"), &[], &[size]);
     }
 }

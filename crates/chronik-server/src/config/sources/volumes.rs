@@ -13,10 +13,10 @@ use crate::config::load::Values;
 use crate::data_dir::kafka_volume::{COPY_DIR, MARKER};
 
 /// The image's own volume.
-pub(super) const OWN_DATA_DIR: &str = "/var/lib/chronik";
+pub(in crate::config) const OWN_DATA_DIR: &str = "/var/lib/chronik";
 /// The data directories of Kafka's images and sample configurations, in order of preference. `docker/install` creates
 /// them, so that a new volume is writable.
-pub(super) const KAFKA_DATA_DIRS: [&str; 7] = [
+pub(in crate::config) const KAFKA_DATA_DIRS: [&str; 7] = [
     "/bitnami/kafka/data",
     "/var/lib/kafka/data",
     "/tmp/kafka-logs",

@@ -18,7 +18,7 @@ use chronik_log::NEW_DISK;
 use chronik_types::{DiskId, NodeId};
 use thiserror::Error;
 
-use super::metadata_dir;
+use super::{Mode, metadata_dir};
 use crate::os::system;
 use id_file::{DIRECTORY_ID, DIRECTORY_LIST, IdFile};
 
@@ -81,18 +81,20 @@ pub(crate) struct Directories {
     entry: PathBuf,
     /// `metadata.log.dir`, if it is outside the data directory.
     metadata: Option<PathBuf>,
+    mode: Mode,
 }
 
 impl Directories {
-    pub(crate) fn new(node: NodeId, data: &Path, metadata: Option<&Path>) -> Self {
+    pub(crate) fn new(node: NodeId, data: &Path, metadata: Option<&Path>, mode: Mode) -> Self {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let data = absolute(data);
         let metadata = metadata.map(absolute).filter(|metadata| !metadata_dir::is_inside(metadata, &data));
-        Self { node, entry: data.join(METADATA_DIR), data, metadata }
+        Self { node, entry: data.join(METADATA_DIR), data, metadata, mode }
     }
 
     /// Refuses directories that do not belong together, without writing to them. Otherwise links the data directory to
-    /// its metadata log if that has moved or the data disk is new, and returns whether it did.
+    /// its metadata log if that has moved or the data disk is new, and returns whether it did. A check returns
+    /// whether a start would change the directory.
     pub(crate) fn pair(&self) -> Result<bool, DirectoryError> {
         // Opening the log reports this, with the owner and the remedy.
         if RealDisk.read_dir(&self.entry).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
@@ -116,13 +118,14 @@ impl Directories {
                 && is_own(&log)
                 && self.entry.canonicalize().ok() != log.canonicalize().ok();
             if has_moved || !self.has_entry() {
-                self.link_to(&log).map_err(|source| self.update_error(source))?;
-                return Ok(true);
+                return self.update(|| self.link_to(&log)).map(|()| true);
             }
         }
         if !metadata_dir::has_log(&self.entry) {
-            self.allow_empty_log(own)?;
-        } else if self.is_separate() || list_in(&self.entry).is_some_and(|list| list.is_separate) {
+            let is_unpaired = self.allow_empty_log(own)?;
+            return Ok(is_unpaired && self.mode == Mode::Check);
+        }
+        if self.is_separate() || list_in(&self.entry).is_some_and(|list| list.is_separate) {
             self.check_data(own, &self.entry)?;
         }
         Ok(false)
@@ -157,7 +160,9 @@ impl Directories {
         if self.is_separate() {
             self.check_cluster(own.as_ref(), cluster)?;
         }
-        if let Err(error) = self.write_ids(own, cluster) {
+        if self.mode == Mode::Start
+            && let Err(error) = self.write_ids(own, cluster)
+        {
             tracing::warn!(
                 target: "chronik_server::os::directories",
                 "Cannot record the id of the data directory {}: {error}",
@@ -191,20 +196,21 @@ impl Directories {
     }
 
     /// Allows a start without a metadata log, unless a separate one is missing and its replacement is not confirmed.
-    fn allow_empty_log(&self, own: Option<&IdFile>) -> Result<(), DirectoryError> {
+    /// Returns whether it is confirmed.
+    fn allow_empty_log(&self, own: Option<&IdFile>) -> Result<bool, DirectoryError> {
         let is_dangling = self.entry.is_symlink() && !self.entry.exists();
         let was_volume = self.has_entry() && own.is_some_and(|own| own.is_separate);
         let is_elsewhere = self.metadata.is_some() || self.entry.is_symlink() || was_volume;
         let is_missing = is_dangling || is_elsewhere && is_used(&self.data);
         if !is_missing {
-            return Ok(());
+            return Ok(false);
         }
         self.check_node(own, &self.data)?;
         let (entry, marker) = (self.entry.display(), self.metadata_marker());
         let remedy = if let Some(log) = self.configured_log().filter(|log| metadata_dir::has_log(log)) {
             format!("If the log has moved to {}, remove {entry}", log.display())
         } else if marker.exists() {
-            return self.unpair().map_err(|source| self.update_error(source));
+            return self.update(|| self.unpair()).map(|()| true);
         } else if is_dangling && self.metadata.is_none() {
             let marker = self.data.join(NEW_DISK);
             format!(
@@ -275,8 +281,11 @@ impl Directories {
         RealDisk.sync_dir(&self.data)
     }
 
-    fn update_error(&self, source: io::Error) -> DirectoryError {
-        DirectoryError::Update { data: self.data.clone(), source }
+    fn update(&self, change: impl FnOnce() -> io::Result<()>) -> Result<(), DirectoryError> {
+        if self.mode == Mode::Check {
+            return Ok(());
+        }
+        change().map_err(|source| DirectoryError::Update { data: self.data.clone(), source })
     }
 
     fn configured_log(&self) -> Option<PathBuf> {
@@ -304,6 +313,11 @@ impl Directories {
 
 fn list_in(log: &Path) -> Option<IdFile> {
     IdFile::read(&log.join(DIRECTORY_LIST))
+}
+
+/// The node whose data directory `dir` is, if that is recorded.
+pub(crate) fn owner_of(dir: &Path) -> Option<NodeId> {
+    Some(IdFile::read(&dir.join(DIRECTORY_ID))?.node)
 }
 
 /// Whether a node has used `dir` as its data directory.

@@ -9,7 +9,6 @@ mod routes;
 mod server;
 
 use std::error::Error;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use chronik_net::Socket;
@@ -25,7 +24,7 @@ use super::policy::{Anonymous, Policy};
 use super::site::origin_guard;
 use super::transport::Transports;
 use super::trusted_proxies::TrustedProxies;
-use crate::config::{Config, REGISTRY_LISTENER};
+use crate::config::{Config, REGISTRY_LISTENER, is_loopback};
 use crate::health::Phase;
 use crate::metrics::{RegistryPortStats, Telemetry};
 use crate::threads::{OnPanic, Worker};
@@ -45,6 +44,32 @@ const BUFFERED_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct RegistryPort(HttpPort);
 
 impl RegistryPort {
+    /// Warns if the node has a registry that no client, or none on another host, can authenticate to.
+    pub(crate) fn warn_of_excluded_clients(config: &Config) {
+        let listeners = config.listener_settings().unwrap_or_default();
+        if config.registry_port().is_none() || Anonymous::of(config, &listeners) != Anonymous::Never {
+            return;
+        }
+        let written = config.values.written("schema.registry.port");
+        let is_remote_login_possible =
+            listeners.iter().any(|it| it.tls.is_some()) || config.registry_allows_clear_text();
+        if !listeners.iter().any(|it| {
+            it.accepts_password_alone() || it.accepts_token_alone() || it.accepts_certificate_alone()
+        }) {
+            tracing::warn!(
+                name: PROGRESS,
+                "The schema registry ({written}) rejects all clients, because no listener accepts a password, a token or a \
+                 certificate alone. Add such a listener, or set CHRONIK_SCHEMA_REGISTRY_ALLOW_ANONYMOUS=true"
+            );
+        } else if !is_remote_login_possible && !is_loopback(&config.bind.0) {
+            tracing::warn!(
+                name: PROGRESS,
+                "The schema registry ({written}) accepts credentials without TLS only from this host. Set \
+                 CHRONIK_TLS_CERT, or CHRONIK_SCHEMA_REGISTRY_ALLOW_CLEAR_TEXT=true on a trusted network"
+            );
+        }
+    }
+
     /// Binds the port, if the node has one, and records it in `config`.
     pub(crate) fn open(config: &mut Config) -> Result<Option<Self>, Box<dyn Error>> {
         let Some(port) = config.registry_port() else { return Ok(None) };
@@ -70,7 +95,10 @@ impl RegistryPort {
         let (policy, tls) = Policy::of(config, &listeners, kafka)?;
         let url = self.0.url().unwrap_or_default();
         let url = if tls.is_some() { url.replacen("http", "https", 1) } else { url };
-        log_start(&self.0.addresses(), &policy, tls.is_some() || config.registry_allows_clear_text());
+        let addresses = self.0.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let accepted = Some(policy.describe()).filter(|it| !it.is_empty());
+        let accepted = accepted.as_deref().unwrap_or("no client");
+        tracing::info!(name: PROGRESS, "Schema registry on {addresses}; it accepts {accepted}");
         let stats = Arc::new(RegistryPortStats::default());
         telemetry.set_registry_port(Arc::clone(&stats));
         let share = usize::try_from(config.memory().total / BUFFERED_DIVISOR).unwrap_or(usize::MAX);
@@ -100,28 +128,6 @@ impl RegistryPort {
             telemetry: Arc::clone(telemetry),
         };
         Ok((server.start(self.0, on_panic)?, url))
-    }
-}
-
-/// `is_remote_login_possible` is whether other hosts have a way to send credentials.
-fn log_start(addresses: &[SocketAddr], policy: &Policy, is_remote_login_possible: bool) {
-    let is_local = addresses.iter().all(|address| address.ip().is_loopback());
-    let addresses = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let accepted = policy.describe();
-    if accepted.is_empty() {
-        tracing::warn!(
-            name: PROGRESS,
-            "The schema registry on {addresses} rejects all clients, because no listener accepts a password, a token or a \
-             certificate alone. Add such a listener, or set CHRONIK_SCHEMA_REGISTRY_ALLOW_ANONYMOUS=true"
-        );
-    } else if policy.anonymous == Anonymous::Never && !is_remote_login_possible && !is_local {
-        tracing::warn!(
-            name: PROGRESS,
-            "Schema registry on {addresses}; it accepts {accepted}, but without TLS only from this host. Set \
-             CHRONIK_TLS_CERT, or CHRONIK_SCHEMA_REGISTRY_ALLOW_CLEAR_TEXT=true on a trusted network"
-        );
-    } else {
-        tracing::info!(name: PROGRESS, "Schema registry on {addresses}; it accepts {accepted}");
     }
 }
 
