@@ -218,7 +218,14 @@ fn advertised_host(
     let mut external = config.external_listeners.iter().flat_map(ExternalListeners::as_slice);
     let (host, names) = match external.find(|it| Some(it.name.as_str()) == listener.name.as_deref()) {
         Some(it) => (it.advertised.as_ref().map(|(host, _)| host.clone()), ["external.listeners"; 2]),
-        None => (config.advertise.as_ref().map(|it| it.host.clone()), ["advertise", "cluster.peers"]),
+        None => {
+            // A container without an advertised address gives this name to its host's clients (ADR 65).
+            let localhost = (!config.values.image.host_addresses.is_empty()).then(|| "localhost".to_owned());
+            (
+                config.advertise.as_ref().map(|it| it.host.clone()).or(localhost),
+                ["advertise", "cluster.peers"],
+            )
+        }
     };
     let given = names.into_iter().find(|name| config.values.is_set(name));
     let setting =

@@ -41,8 +41,9 @@ impl Config {
 
     /// Whether the operator has set it, to something other than its default.
     fn is_given(&self, name: &str) -> bool {
-        let is_default =
-            SettingDef::find(name).is_some_and(|spec| self.values.text(spec) == Some(spec.default));
+        let is_default = SettingDef::find(name).is_some_and(|spec| {
+            self.values.text(spec).is_some_and(|it| it.eq_ignore_ascii_case(spec.default))
+        });
         self.is_explicit(name) && !is_default
     }
 
@@ -281,7 +282,7 @@ impl Config {
             format!("this node uses at most {REPLICA_FETCHERS_MAX}"),
         );
         warn(
-            true,
+            !self.log_cleaner_enable,
             "log.cleaner.enable",
             "compacted topics, including __consumer_offsets, then grow without limit; remove it".to_owned(),
         );
