@@ -35,7 +35,7 @@ mod worklist;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 
-use chronik_log::{FlushQueue, Log};
+use chronik_log::{FlushQueue, Log, RepeatedWarning};
 use chronik_metadata::{MetadataLog, MirrorReset};
 use chronik_replication::Role;
 use chronik_types::{LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId};
@@ -84,16 +84,16 @@ pub(crate) struct PartitionServices {
     pub(crate) fetch_window_ms: u64,
     /// `quorum.lease.required`.
     pub(crate) is_lease_required: bool,
-    pub(crate) log_failures: chronik_log::RepeatedWarning,
+    pub(crate) failures: LogFailures,
 }
 
-impl PartitionServices {
-    /// Reports a failed operation on a log. One disk fails it for many partitions, at each retry.
-    pub(crate) fn warn_of_failure(&self, topic: &str, index: PartitionIndex, text: std::fmt::Arguments<'_>) {
-        if let Some(unlogged) = self.log_failures.admit(self.clock.now().monotonic) {
-            tracing::warn!(topic, partition = index.get(), "{text}{unlogged}");
-        }
-    }
+/// The operations on logs that one disk fails for many partitions, at each retry.
+#[derive(Default)]
+pub(crate) struct LogFailures {
+    pub(crate) opening: RepeatedWarning,
+    pub(crate) role_change: RepeatedWarning,
+    pub(crate) following: RepeatedWarning,
+    pub(crate) setting_aside: RepeatedWarning,
 }
 
 /// One partition of one topic on this broker.

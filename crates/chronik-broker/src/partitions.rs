@@ -93,7 +93,7 @@ impl Partitions {
         let services = Arc::new(PartitionServices {
             fetch_window_ms: cluster.fetch_silence_ms(cluster.config.quorum_lease_ms),
             is_lease_required: cluster.config.quorum_lease_required,
-            log_failures: chronik_log::RepeatedWarning::default(),
+            failures: crate::partition::LogFailures::default(),
             isr_batcher,
             first_batches: FirstBatches::default(),
             worklists: Worklists::default(),
@@ -370,8 +370,15 @@ impl Partitions {
             Ok(()) | Err(RoleChangeError::Log(LogError::Offline { .. })) => true,
             Err(RoleChangeError::Postponed) => false,
             Err(RoleChangeError::Log(error)) => {
-                let text = format_args!("cannot change the replica's role: {error}");
-                self.services.warn_of_failure(&partition.topic, partition.index, text);
+                if let Some(unlogged) =
+                    self.services.failures.role_change.admit(self.services.clock.now().monotonic)
+                {
+                    tracing::error!(
+                        topic = &*partition.topic,
+                        partition = partition.index.get(),
+                        "cannot change the replica's role: {error}{unlogged}"
+                    );
+                }
                 true
             }
         }
@@ -556,7 +563,15 @@ impl Partitions {
             // The directory's state was logged once, and clients retry.
             Err(error @ (LogError::Offline { .. } | LogError::Directory(_))) => Err(error.error_code()),
             Err(error) => {
-                self.services.warn_of_failure(&topic.name, index, format_args!("cannot open a log: {error}"));
+                if let Some(unlogged) =
+                    self.services.failures.opening.admit(self.services.clock.now().monotonic)
+                {
+                    tracing::error!(
+                        topic = &*topic.name,
+                        partition = index.get(),
+                        "cannot open a log: {error}{unlogged}"
+                    );
+                }
                 Err(error.error_code())
             }
         }

@@ -176,8 +176,15 @@ impl Partition {
                 if delay_ms == 0 { Applied::At(position) } else { Applied::Wait { position, delay_ms } }
             }
             Err(error) => {
-                let text = format_args!("cannot apply the leader's fetch response; will retry: {error}");
-                self.services.warn_of_failure(&self.topic, self.index, text);
+                if let Some(unlogged) =
+                    self.services.failures.following.admit(self.services.clock.now().monotonic)
+                {
+                    tracing::warn!(
+                        topic = &*self.topic,
+                        partition = self.index.get(),
+                        "cannot apply the leader's fetch response; will retry: {error}{unlogged}"
+                    );
+                }
                 let mut position = self.fetch_position();
                 if self.log.check_usable().is_err() {
                     // The last append may never reach the disk, and fetching from its end would acknowledge it to the

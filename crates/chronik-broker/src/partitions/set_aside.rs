@@ -145,8 +145,13 @@ impl Partitions {
                     offsets.end.get() - 1,
                 ),
                 Err(error) => {
-                    let text = format_args!("cannot settle the set-aside records; will retry: {error}");
-                    self.services.warn_of_failure(&name.topic, name.partition, text);
+                    if let Some(unlogged) =
+                        self.services.failures.setting_aside.admit(self.services.clock.now().monotonic)
+                    {
+                        tracing::warn!(
+                            "Cannot settle the set-aside records of {name}; will retry: {error}{unlogged}"
+                        );
+                    }
                 }
             }
             if self.logs.set_aside_file(&path).is_some() {

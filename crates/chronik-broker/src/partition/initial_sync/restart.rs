@@ -37,8 +37,15 @@ impl Partition {
             let restarted =
                 self.without_appends(|| self.restart_initial_sync(now, leader, &response), |done| done);
             if let Err(error) = restarted {
-                let text = format_args!("cannot restart the initial sync: {error}");
-                self.services.warn_of_failure(&self.topic, self.index, text);
+                if let Some(unlogged) =
+                    self.services.failures.following.admit(self.services.clock.now().monotonic)
+                {
+                    tracing::warn!(
+                        topic = &*self.topic,
+                        partition = self.index.get(),
+                        "cannot restart the initial sync: {error}{unlogged}"
+                    );
+                }
                 return Applied::Wait { position: self.fetch_position(), delay_ms: STORAGE_BACKOFF_MS };
             }
         }
