@@ -97,7 +97,7 @@ def test_node_that_cannot_fetch_keeps_the_partitions_that_need_it(binary: Path) 
         node, witness = pick(cluster, False)
         with witness.connect() as connection:
             expect("CreateTopics", create_topics(connection, {"pairs": (3, 2)})["pairs"], (0, None))
-        all_in_sync(cluster, ["pairs"])
+        cluster.catch_up()
         led = [index for index, it in enumerate(witness.describe("pairs")) if it.leader == node.node_id]
         expect("partitions that it leads", len(led), 1)
         for other in set(cluster.nodes) - {node}:

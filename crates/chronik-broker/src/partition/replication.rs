@@ -40,16 +40,18 @@ impl Membership for LeaderContext<'_> {
     }
 
     fn is_degraded(&self, node: NodeId) -> bool {
-        // A reassignment that keeps it may need it in the ISR to complete, but only after the other replicas are copied.
-        let is_awaited = |state: &Arc<chronik_metadata::PartitionImage>| {
-            state.moving.as_ref().is_some_and(|moving| {
-                moving.target.contains(&node)
-                    && moving.target.iter().all(|other| *other == node || !state.is_copying(*other))
-            })
+        let is_degraded =
+            |node| self.image.broker(node).is_some_and(|it| it.automatic_standing() == Standing::Degraded);
+        // A reassignment that keeps it may need it in the ISR to complete, but only after the healthy replicas are copied.
+        let is_awaited = || {
+            let state = self.image.topic_by_id(self.key.topic_id)?.partition(self.key.index)?;
+            let target = &state.moving.as_ref()?.target;
+            Some(
+                target.contains(&node)
+                    && target.iter().all(|other| is_degraded(*other) || !state.is_copying(*other)),
+            )
         };
-        let state = || self.image.topic_by_id(self.key.topic_id)?.partition(self.key.index);
-        self.image.broker(node).is_some_and(|it| it.automatic_standing() == Standing::Degraded)
-            && !state().is_some_and(is_awaited)
+        is_degraded(node) && is_awaited() != Some(true)
     }
 }
 

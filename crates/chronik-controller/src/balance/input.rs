@@ -88,11 +88,7 @@ impl BalanceInput {
         if !plan.moves.iter().any(|change| self.is_harmful(change)) {
             return plan;
         }
-        let mut nodes = self.nodes.clone();
-        for node in nodes.iter_mut().filter(|node| self.standings.contains_key(&node.id)) {
-            node.state = node.state.max(NodeState::Frozen);
-        }
-        let Plan { moves, unplaced } = super::repair(&nodes, &self.partitions);
+        let Plan { moves, unplaced } = super::repair(&self.sound_nodes(None), &self.partitions);
         let unplaced: BTreeSet<_> = unplaced.iter().map(|it| (it.topic, it.index)).collect();
         let mut others: BTreeMap<_, _> = moves.into_iter().map(|it| ((it.topic, it.index), it)).collect();
         for change in plan.moves.iter_mut().filter(|change| self.is_harmful(change)) {
@@ -102,6 +98,25 @@ impl BalanceInput {
             }
         }
         plan
+    }
+
+    /// Plans moving replicas off a full disk, without [harmful](Self::is_harmful) moves.
+    pub fn relieve_disk(&self, full: NodeId) -> Plan {
+        let plan = super::relieve_disk(&self.nodes, &self.partitions, full);
+        if !plan.moves.iter().any(|change| self.is_harmful(change)) {
+            return plan;
+        }
+        super::relieve_disk(&self.sound_nodes(Some(full)), &self.partitions, full)
+    }
+
+    /// The nodes, of which those with a low standing are frozen, apart from `source`.
+    fn sound_nodes(&self, source: Option<NodeId>) -> Vec<Node> {
+        let mut nodes = self.nodes.clone();
+        for node in nodes.iter_mut().filter(|it| self.standings.contains_key(&it.id) && Some(it.id) != source)
+        {
+            node.state = node.state.max(NodeState::Frozen);
+        }
+        nodes
     }
 
     /// LEAD-5: whether a move adds a replica on a degraded node, or leaves only replicas with a low standing.

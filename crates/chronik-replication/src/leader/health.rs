@@ -43,10 +43,11 @@ impl Leader {
         self.min_insync().max(2)
     }
 
-    /// Whether the members that have fetched within `window_ms` are just enough for writes. Another leader could then
+    /// Whether the members that have not been silent for `window_ms` are just enough for writes. Another leader could then
     /// not remove this node from the ISR.
     pub fn has_no_spare_member(&self, now: MonotonicMs, window_ms: u64) -> bool {
-        let stopped_count = self.stopped_replicas(now, window_ms).filter(|it| self.isr.contains(it)).count();
+        let members = self.followers.iter().filter(|(node, _)| self.isr.contains(node));
+        let stopped_count = members.filter(|(_, it)| window_ms < it.silent_ms(now)).count();
         self.isr.len() - stopped_count == self.early_removal_floor()
     }
 

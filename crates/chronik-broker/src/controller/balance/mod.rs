@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_controller::RequestedReassignments;
 use chronik_controller::balance::{
     BalanceInput, Cause, Move, NodeReports, NodeState, Partition, UnplacedReason, balance_leaders, cancelled,
-    may_need_repair, relieve_disk, set_cancelled, set_joining,
+    may_need_repair, set_cancelled, set_joining,
 };
 use chronik_metadata::{
     CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig, Standing,
@@ -145,16 +145,16 @@ impl fmt::Display for Obstacle {
 }
 
 impl Obstacle {
-    /// Returns the first obstacle. Lost nodes and nodes being decommissioned do not count as offline.
-    fn of(image: &MetadataImage, states: &BTreeMap<NodeId, NodeState>) -> Option<Self> {
+    /// Returns the first obstacle to a plan with this cause. Lost nodes and nodes being decommissioned do not count.
+    fn of(image: &MetadataImage, states: &BTreeMap<NodeId, NodeState>, cause: Cause) -> Option<Self> {
         let mut staying = image.brokers().filter(|broker| !states.contains_key(&broker.id));
-        let offline = staying.find_map(|broker| {
-            let degraded = broker.automatic_standing() == Standing::Degraded;
-            if broker.is_active() {
-                degraded.then_some(Self::Degraded(broker.id))
-            } else {
-                Some(Self::Offline(broker.id))
+        let offline = staying.find_map(|broker| match (broker.is_active(), broker.automatic_standing()) {
+            (false, _) => Some(Self::Offline(broker.id)),
+            // A filling disk cannot wait for a repair.
+            (true, Standing::Degraded) if !matches!(cause, Cause::FullDisk(_)) => {
+                Some(Self::Degraded(broker.id))
             }
+            (true, _) => None,
         });
         let has_reassignment = || image.moving().any(|(_, _, state)| is_moved_by_operator(state));
         let is_throttled = || THROTTLE_LISTS.iter().any(|name| image.is_config_in_use(name));
@@ -226,7 +226,7 @@ impl State {
     fn advance(&mut self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> Option<Vec<Move>> {
         let work = self.work.as_mut()?;
         let cause = work.cause;
-        let obstacle = Obstacle::of(image, &inputs.states).filter(|_| !work.is_urgent);
+        let obstacle = Obstacle::of(image, &inputs.states, cause).filter(|_| !work.is_urgent);
         if let Some(obstacle) = obstacle {
             self.wait_for(now, cause, obstacle);
             return Some(Vec::new());
@@ -278,10 +278,9 @@ impl State {
     /// Returns whether a plan could have moves. Only then are partitions scanned and their sizes requested.
     fn may_move(&self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> bool {
         may_need_repair(image, &inputs.states)
-            || if inputs.causes.is_empty() {
-                !self.drift.due(now).is_empty()
-            } else {
-                Obstacle::of(image, &inputs.states).is_none()
+            || match inputs.causes.first() {
+                None => !self.drift.due(now).is_empty(),
+                Some(cause) => Obstacle::of(image, &inputs.states, *cause).is_none(),
             }
     }
 
@@ -289,7 +288,11 @@ impl State {
     fn skip_plan(&mut self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) {
         self.lacks_disk_space = false;
         self.stalls = Stalls::default();
-        match inputs.causes.first().and_then(|cause| Some((*cause, Obstacle::of(image, &inputs.states)?))) {
+        match inputs
+            .causes
+            .first()
+            .and_then(|cause| Some((*cause, Obstacle::of(image, &inputs.states, *cause)?)))
+        {
             Some((cause, obstacle)) => self.wait_for(now, cause, obstacle),
             None => self.obstacle = None,
         }
@@ -329,7 +332,7 @@ impl State {
         let Some(&cause) = inputs.causes.first() else {
             return self.plan_for_drift(now, image, &observed, reports);
         };
-        if let Some(obstacle) = Obstacle::of(image, &inputs.states) {
+        if let Some(obstacle) = Obstacle::of(image, &inputs.states, cause) {
             self.wait_for(now, cause, obstacle);
             return None;
         }
@@ -365,17 +368,16 @@ impl State {
             state.is_some_and(|state| state.wanted.is_some())
         };
         for cause in self.drift.due(now) {
-            let mut plan = if let Cause::FullDisk(node) = cause {
-                relieve_disk(nodes, partitions, node)
+            let plan = if let Cause::FullDisk(node) = cause {
+                observed.relieve_disk(node)
             } else {
                 balance_leaders(nodes, partitions, is_placed_by_operator)
             };
-            plan.moves.retain(|change| !observed.is_harmful(change));
             if plan.moves.is_empty() {
                 self.drift.forget(cause);
                 continue;
             }
-            if let Some(obstacle) = Obstacle::of(image, &reports.states) {
+            if let Some(obstacle) = Obstacle::of(image, &reports.states, cause) {
                 self.wait_for(now, cause, obstacle);
                 return None;
             }
