@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_executor::Pool;
@@ -25,8 +25,8 @@ use crate::fetch_session::FetchSessions;
 use crate::groups::Groups;
 use crate::link::Links;
 use crate::partitions::{MetadataQueue, Partitions};
-use crate::peer::PeerClient;
-use crate::peer::requests::Peers;
+use crate::peer::requests::{Peers, SerialChannel};
+use crate::peer::{PeerChannel, PeerClient};
 use crate::producer_ids::ProducerIds;
 use crate::quorum_lease::QuorumLease;
 use crate::quotas::Quotas;
@@ -132,13 +132,23 @@ pub struct Broker {
     pub(crate) marker_receiver: Arc<MarkerReceiver>,
     pub(crate) quorum_lease: QuorumLease,
     pub(crate) confirmations: Arc<Confirmations>,
+    pub(crate) health_probes: Arc<SerialChannel>,
+    pub(crate) readiness: OnceLock<ReadinessCheck>,
     changes: PartitionChangeCounters,
     pub(crate) requests: RequestCounters,
     metadata_queue: Arc<MetadataQueue>,
     removal_wait: Duration,
 }
 
+/// Returns why the node is not ready, if it is not: a machine-readable reason and a message.
+type ReadinessCheck = Box<dyn Fn() -> Option<(&'static str, String)> + Send + Sync>;
+
 impl Broker {
+    /// Sets the process's readiness check, whose result `DescribeHealth` reports. Later calls are ignored.
+    pub fn set_readiness_check(&self, check: ReadinessCheck) {
+        self.readiness.get_or_init(|| check);
+    }
+
     /// Creates a broker, which serves the current metadata image from its first request.
     pub(crate) fn new(parts: BrokerParts, logs: Arc<LogManager>, restart_state: RestartState) -> Arc<Self> {
         let BrokerParts { config, metadata, peers, clock, seed, pools, removal_wait } = parts;
@@ -213,6 +223,8 @@ impl Broker {
             quotas: Quotas::new(&cluster),
             marker_receiver,
             transactions,
+            health_probes: SerialChannel::new(&requests, PeerChannel::HealthProbes),
+            readiness: OnceLock::new(),
             producer_ids,
             quorum_lease: QuorumLease::default(),
             confirmations: Confirmations::new(&cluster, &requests),

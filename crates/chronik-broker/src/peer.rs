@@ -56,6 +56,8 @@ pub enum PeerChannel {
     SchemaChanges,
     /// Probes that measure the round trip.
     Probes,
+    /// Probes for a health report.
+    HealthProbes,
     /// Requests of a leader without a quorum lease that its replicas confirm the leader epoch.
     Confirmations,
 }
@@ -64,7 +66,7 @@ impl PeerChannel {
     /// The number of channels to one broker with this many fetchers. A new channel must be counted here, so that a
     /// connection is reserved for it.
     pub const fn count(fetcher_count: u8) -> usize {
-        const UNNUMBERED_COUNT: usize = 16;
+        const UNNUMBERED_COUNT: usize = 17;
         // Mirrors have a fetcher of their own.
         2 * (fetcher_count as usize + 1) + VERIFICATION_CHANNELS + SHARE_STATE_CHANNELS + UNNUMBERED_COUNT
     }

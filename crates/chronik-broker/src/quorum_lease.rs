@@ -59,6 +59,13 @@ impl Broker {
             || self.quorum_lease.is_serving.load(Ordering::Acquire)
     }
 
+    /// The time since the quorum has last confirmed this node's metadata, or `None` if it never has.
+    pub fn metadata_age_ms(&self) -> Option<u64> {
+        let until = self.cluster.metadata.contact_until();
+        let renewed_until = self.cluster.clock.now().monotonic.plus_ms(self.cluster.config.quorum_lease_ms);
+        (until != MonotonicMs(0)).then(|| renewed_until.0.saturating_sub(until.0))
+    }
+
     /// Fails all parked requests that another broker may have to serve now.
     fn fail_waiting_requests(self: &Arc<Self>, now: Now) {
         if !self.quorum_lease.is_lost.swap(true, Ordering::AcqRel) {

@@ -53,6 +53,8 @@ pub struct Node {
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
+    /// The address that [`Client::any`] tries first, if not the bootstrap address.
+    preferred: Option<Address>,
 }
 
 struct Shared {
@@ -161,9 +163,18 @@ impl Client {
     ) -> Self {
         let (entry, security) = (connection.address().clone(), Arc::clone(security));
         let shared = Shared { entry, bootstrap_node, is_for_controllers, security, state: Mutex::default() };
-        let client = Self { shared: Arc::new(shared) };
+        let client = Self { shared: Arc::new(shared), preferred: None };
         client.release(connection);
         client
+    }
+
+    /// Returns a clone that sends [`Client::any`] and [`Client::metadata`] to this node instead of the bootstrap node.
+    #[must_use]
+    pub fn via(&self, id: i32) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            preferred: self.lookup_node(id).ok().map(|node| node.address),
+        }
     }
 
     /// Returns the bootstrap address that responded first.
@@ -199,7 +210,7 @@ impl Client {
 
     /// Sends a request to the bootstrap node, falling back to the other nodes if it is unreachable.
     pub fn any<Q: Ask>(&self, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
-        let entry = &self.shared.entry;
+        let entry = self.preferred.as_ref().unwrap_or(&self.shared.entry);
         let others: Vec<Node> = self
             .nodes()
             .into_iter()

@@ -185,18 +185,19 @@ mod own {
         AlterRemoteOperationRequest, AlterRemoteOperationResponse, AlterStandingRequest,
         AlterStandingResponse, AlterTableRequest, AlterTableResponse, DescribeBuildsRequest,
         DescribeBuildsResponse, DescribeDeletedTopicsRequest, DescribeDeletedTopicsResponse,
-        DescribeLinksRequest, DescribeLinksResponse, DescribeRemoteOperationRequest,
-        DescribeRemoteOperationResponse, DescribeSessionsRequest, DescribeSessionsResponse,
-        DescribeStandingsRequest, DescribeStandingsResponse, DescribeTablesRequest, DescribeTablesRequestV1,
-        DescribeTablesResponse, DescribeTablesResponseV1, DiscardSetAsideRequest, DiscardSetAsideResponse,
-        ListMirrorsRequest, ListMirrorsResponse, ListSetAsideRequest, ListSetAsideResponse, Message,
-        ReadSetAsideRequest, ReadSetAsideResponse, RevokeSessionsRequest, RevokeSessionsResponse,
-        UndeleteTopicRequest, UndeleteTopicResponse,
+        DescribeHealthRequest, DescribeHealthResponse, DescribeLinksRequest, DescribeLinksResponse,
+        DescribeRemoteOperationRequest, DescribeRemoteOperationResponse, DescribeSessionsRequest,
+        DescribeSessionsResponse, DescribeStandingsRequest, DescribeStandingsResponse, DescribeTablesRequest,
+        DescribeTablesRequestV1, DescribeTablesResponse, DescribeTablesResponseV1, DiscardSetAsideRequest,
+        DiscardSetAsideResponse, ListMirrorsRequest, ListMirrorsResponse, ListSetAsideRequest,
+        ListSetAsideResponse, Message, ReadSetAsideRequest, ReadSetAsideResponse, RevokeSessionsRequest,
+        RevokeSessionsResponse, UndeleteTopicRequest, UndeleteTopicResponse,
     };
 
     use super::Ask;
 
     const ADMIN: &str = "chronik.admin.version";
+    const HEALTH: &str = "chronik.health.version";
     const LINK: &str = "chronik.link.version";
     const SESSION: &str = "chronik.session.version";
     const SET_ASIDE: &str = "chronik.set.aside.version";
@@ -221,6 +222,7 @@ mod own {
         ReadSetAsideRequest => ReadSetAsideResponse, long = true, feature = SET_ASIDE;
         AlterStandingRequest => AlterStandingResponse, change = true, feature = STANDING;
         DescribeStandingsRequest => DescribeStandingsResponse, feature = STANDING;
+        DescribeHealthRequest => DescribeHealthResponse, feature = HEALTH;
         DescribeSessionsRequest => DescribeSessionsResponse, feature = SESSION;
         // Repeating it does no harm.
         RevokeSessionsRequest => RevokeSessionsResponse, feature = SESSION;

@@ -155,6 +155,7 @@ api_keys! {
         AlterStanding = 32016;
         DescribeSessions = 32017;
         RevokeSessions = 32018;
+        DescribeHealth = 32019;
     }
 }
 

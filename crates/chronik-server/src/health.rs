@@ -163,12 +163,12 @@ impl Health {
         moment.0 < self.last_iteration_ms.load(Ordering::Relaxed)
     }
 
-    /// Whether the node is ready for clients.
-    pub fn readiness(&self, node: Option<&NodeSources>) -> Readiness {
+    /// Why the node is not ready, if it is not: a machine-readable reason and a message. The health routes, the metrics
+    /// and `DescribeHealth` all report this.
+    pub fn unready_reason(&self, node: Option<&NodeSources>) -> Option<(&'static str, String)> {
         let (recovered, to_recover) = self.recovery();
-        let recovery = json!({ "partitions_recovered": recovered, "partitions": to_recover });
         let wait_reason = self.wait_reason.lock().clone();
-        let rejection = match (self.phase(), node) {
+        match (self.phase(), node) {
             (Phase::OpeningMetadata, _) => {
                 Some(("starting", wait_reason.unwrap_or_else(|| "the metadata log is being read".to_owned())))
             }
@@ -191,7 +191,14 @@ impl Health {
                 Some((reason, message))
             }
             (Phase::Serving, Some(node)) => unready_reason(node),
-        };
+        }
+    }
+
+    /// Whether the node is ready for clients.
+    pub fn readiness(&self, node: Option<&NodeSources>) -> Readiness {
+        let (recovered, to_recover) = self.recovery();
+        let recovery = json!({ "partitions_recovered": recovered, "partitions": to_recover });
+        let rejection = self.unready_reason(node);
         let mut body = json!({ "recovery": recovery });
         if let Some(fields) = body.as_object_mut() {
             if let Some(node) = node {

@@ -126,7 +126,9 @@ fn add_features(
     let set_aside = admin.and(Some(("chronik.set.aside.version", 1, 1, 1)));
     let standings = admin.and(Some(("chronik.standing.version", 1, 1, 1)));
     let sessions = Some(("chronik.session.version", 1, 1, 1));
-    let own = [links, registry, admin, tables, set_aside, standings, sessions, Some(format_feature(image))];
+    let health = admin.and(Some(("chronik.health.version", 1, 1, 1)));
+    let own =
+        [links, registry, admin, tables, set_aside, standings, sessions, health, Some(format_feature(image))];
     for (name, min_version, max_version, level) in adjustable.chain(fixed).chain(own.into_iter().flatten()) {
         if 0 < min_version || LEVEL_ZERO_FROM <= context.version() {
             let name = name.to_owned();

@@ -48,6 +48,7 @@ mod entry;
 mod fetch;
 mod find_coordinator;
 mod fixed_features;
+mod health;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
@@ -226,6 +227,7 @@ pub(crate) const OWN_APIS: &[ApiEntry] = &[
     ApiEntry::of::<standings::AlterStanding>(),
     ApiEntry::of::<sessions::DescribeSessions>(),
     ApiEntry::of::<sessions::RevokeSessions>(),
+    ApiEntry::of::<health::DescribeHealth>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

@@ -164,6 +164,7 @@ fn fixed_features_are_finalized_and_cannot_be_changed() {
             ("chronik.set.aside.version", 1),
             ("chronik.standing.version", 1),
             ("chronik.session.version", 1),
+            ("chronik.health.version", 1),
             ("chronik.format.version", 1)
         ]
     );

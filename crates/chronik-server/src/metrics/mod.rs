@@ -118,7 +118,12 @@ impl Telemetry {
     }
 
     /// Registers the node. Later calls are ignored.
-    pub fn set_node(&self, node: NodeSources) {
+    pub fn set_node(self: &Arc<Self>, node: NodeSources) {
+        let telemetry = Arc::downgrade(self);
+        node.broker.set_readiness_check(Box::new(move || {
+            let telemetry = telemetry.upgrade()?;
+            telemetry.health.unready_reason(telemetry.node())
+        }));
         // There is one node in a process.
         drop(self.node.set(node));
     }

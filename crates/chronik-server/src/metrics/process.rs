@@ -20,6 +20,16 @@ pub(super) fn collect(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::
     into.gauge("chronik_build_optimized", "1 for a release build.", u64::from(chronik_cli::IS_OPTIMIZED))?;
     let is_serving = telemetry.health.phase() == Phase::Serving;
     into.gauge("chronik_serving", "1 once clients are served.", u64::from(is_serving))?;
+    let is_ready = telemetry.health.unready_reason(telemetry.node()).is_none();
+    into.gauge("chronik_ready", "1 while /health/ready succeeds.", u64::from(is_ready))?;
+    into.gauges(
+        "chronik_metadata_age_seconds",
+        "Time since the quorum has confirmed the metadata from which this node reports the cluster.",
+        |sample| {
+            let age_ms = telemetry.node().and_then(|node| node.broker.metadata_age_ms());
+            age_ms.map_or(Ok(()), |age_ms| sample(&[], seconds(age_ms)))
+        },
+    )?;
     for (name, help, state) in [
         ("chronik_disk_full", "1 while writes fail for lack of disk space.", DiskState::Full),
         ("chronik_disk_stalled", "1 while the disk makes no progress.", DiskState::Stalled),

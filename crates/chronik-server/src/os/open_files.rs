@@ -108,7 +108,7 @@ mod tests {
             (clients, logs)
         };
         assert_eq!(shares(None, 2), (usize::MAX, usize::MAX));
-        assert_eq!(shares(Some(1_024), 2), (483, 40));
+        assert_eq!(shares(Some(1_024), 2), (480, 40));
         assert_eq!(shares(Some(1_024), 0), (672, 56));
         assert_eq!(shares(Some(1), 2), (1, LOG_FILES_MIN));
         for (max, peer_count) in [(1_024, 0), (1_024, 2), (4_096, 8), (1_048_576, 100)] {
