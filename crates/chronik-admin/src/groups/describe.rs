@@ -11,7 +11,7 @@ use chronik_protocol::messages::{
 use chronik_types::ErrorCode;
 
 use super::members::subscribed;
-use super::{CLASSIC, CONSUMER, Group, Member, SHARE, STREAMS, Topology};
+use super::{CLASSIC, CONSUMER, GROUP_TYPES, Group, Member, SHARE, STREAMS, Topology};
 use crate::error::{reason, to_error};
 
 /// The state of a group that does not exist.
@@ -35,6 +35,29 @@ enum Description {
 /// Fetches the state and members of listed groups.
 pub(crate) fn add_members(client: &Client, groups: &mut [Group], deadline: Deadline) {
     add_members_with(groups, |kind, ids| describe(client, kind, ids, deadline));
+}
+
+/// Asks a group's coordinator for its type and state. Returns `None` if the group does not exist.
+pub(super) fn find_group(client: &Client, id: &str, deadline: Deadline) -> Result<Option<Group>, String> {
+    let found = client.coordinator(id, deadline).map_err(|error| error.to_string())?;
+    if to_error(found.error_code).is_some() {
+        return Err(format!(
+            "it has no coordinator: {}",
+            reason(found.error_code, found.error_message.as_deref())
+        ));
+    }
+    // Without a quorum, a coordinator describes only some types.
+    let mut failure = None;
+    for kind in GROUP_TYPES {
+        match describe(client, kind, [(found.node_id, vec![id.to_owned()])].into(), deadline).remove(id) {
+            Some(Description::Found(group)) => {
+                return Ok(Some(Group { id: id.to_owned(), coordinator: found.node_id, ..*group }));
+            }
+            Some(Description::Failed(why)) => failure = Some(format!("it may be a {kind} group: {why}")),
+            Some(Description::NotFound | Description::Unsupported(_)) | None => {}
+        }
+    }
+    failure.map_or(Ok(None), Err)
 }
 
 fn add_members_with(

@@ -7,6 +7,7 @@ use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 use serde::Serialize;
 
+use super::describe::find_group;
 use super::fetch::{add_details, list_groups};
 use super::{Group, Member, NotReady, OutOfRange, Outside, SHARE, Topology, no_group};
 use crate::counts::{Boundaries, RecordCounts};
@@ -103,20 +104,26 @@ pub fn describe_groups(
     deadline: Deadline,
 ) -> Result<Vec<GroupDetail>, AdminError> {
     let listed = list_groups(client, deadline);
-    let unknown = ids.iter().find(|id| listed.get(id).is_none());
-    // The groups may exist on a coordinator that did not respond.
-    if let Some(reason) = listed.missing.first().filter(|_| unknown.is_some() || is_match.is_some()) {
-        let object = unknown.map_or_else(|| "all matching groups".to_owned(), |id| format!("group {id}"));
-        return Err(AdminError::Unavailable {
-            operation: format!("cannot find {object}"),
-            reason: reason.clone(),
-        });
+    let unavailable = |object: &str, reason: &String| AdminError::Unavailable {
+        operation: format!("cannot find {object}"),
+        reason: reason.clone(),
+    };
+    if let Some(reason) = listed.missing.first().filter(|_| is_match.is_some()) {
+        return Err(unavailable("all matching groups", reason));
     }
-    if let Some(id) = unknown {
+    let mut groups = Vec::new();
+    for id in ids.iter().filter(|id| listed.get(id).is_none()) {
         require_visible_group(client, id, deadline)?;
-        return Err(no_group(id));
+        // A coordinator that cannot list its groups, as without a quorum, may still describe one.
+        let found = if listed.missing.is_empty() { Ok(None) } else { find_group(client, id, deadline) };
+        groups.push(
+            found
+                .map_err(|reason| unavailable(&format!("group {id}"), &reason))?
+                .ok_or_else(|| no_group(id))?,
+        );
     }
-    let mut groups = listed.groups;
+    groups.extend(listed.groups);
+    groups.sort_by(|one, other| one.id.cmp(&other.id));
     groups.retain(|group| ids.contains(&group.id) || is_match.is_some_and(|is_match| is_match(&group.id)));
     // Two nodes may list a group while its coordinator changes.
     groups.dedup_by(|one, other| one.id == other.id);
