@@ -10,7 +10,7 @@ use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
 use crate::checks::{
-    Finding, Level, REMOTE_CHECK, check_cluster_ids, is_rebalance_stalled, run_http_checks,
+    Finding, Level, REMOTE_CHECK, check_cluster_ids, is_rebalance_stalled, prioritize, run_http_checks,
     run_protocol_checks, run_sample_checks,
 };
 use crate::checks::{acls, client_limits, configs, identity, links, schemas, tables};
@@ -221,7 +221,7 @@ pub fn doctor(
         findings.extend(run_sample_checks(&snapshot, &SecondSample { events, stalled, ..second }));
     }
     findings.retain(|finding| is_wanted(finding.check) || (is_wanted("groups") && finding.fails("groups")));
-    findings.sort_by_key(|finding| finding.level);
+    prioritize(&snapshot, &mut findings);
     let (remote_gap, is_remote_checked) = match &snapshot.remote {
         Some(remote) => (remote.missing.first().map(String::as_str), remote.missing.is_empty()),
         // Unless the check is named, clusters without remote storage do not mention it.
@@ -262,7 +262,11 @@ fn snapshot_gaps(snapshot: &Snapshot) -> Vec<(&'static str, String)> {
     let settings = topics.find(|(name, _)| !snapshot.settings.contains_key(*name)).map(|(name, _)| {
         format!("the configs of {name} are unknown; they require DESCRIBE_CONFIGS on the topic")
     });
+    let assessment = &snapshot.assessment;
+    let down = snapshot.layout.nodes.iter().find(|node| assessment.may_be_down(node.id));
     let gaps = [
+        ("advertised", down.map(|node| format!("node {} seems to be down", node.id))),
+        ("balance", assessment.is_quorum_lost.then(|| "it requires the metadata quorum".to_owned())),
         ("quorum", cluster.clone()),
         ("disks", cluster),
         ("loss", settings.clone()),

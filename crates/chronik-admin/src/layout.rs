@@ -109,7 +109,7 @@ impl Layout {
         Ok(Self::read(request_metadata(client, names, deadline)?, client))
     }
 
-    fn read(response: MetadataResponse, client: &Client) -> Self {
+    pub(crate) fn read(response: MetadataResponse, client: &Client) -> Self {
         let topics = response.topics.into_iter().filter_map(|topic| {
             let name = topic.name.as_deref().map(Arc::from)?;
             Some((name, Topic::read(topic)))

@@ -6,6 +6,7 @@
 
 mod access;
 mod apply;
+mod assessment;
 mod changes;
 mod checks;
 mod clients;
@@ -27,6 +28,7 @@ mod overview;
 mod permissions;
 mod position;
 mod probe;
+mod quorum;
 mod reassignments;
 mod records;
 mod released;
@@ -58,6 +60,7 @@ pub use apply::{
     ApplyError, ApplyPlan, Declared, DeclaredTopic, DeclaredUser, DeclaredValues, LineError, Located,
     PlannedChange,
 };
+pub use assessment::{Assessment, NodeState};
 pub use changes::elections::{ElectionType, elect_leaders, validate_elections};
 pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offsets, delete_offsets};
 pub use changes::members::{GroupChange, Removal};
@@ -92,7 +95,7 @@ pub use links::{
 };
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
 pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
-pub use overview::{NodeState, NodeSummary, Overview};
+pub use overview::{NodeSummary, Overview};
 pub use permissions::{require_visible_group, topic_operations};
 pub use position::{Position, Resolved, Selection};
 pub use probe::{Operations, cluster_operations, responding_nodes};

@@ -7,11 +7,11 @@ use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 use serde::Serialize;
 
+use crate::assessment::{Assessment, NodeState};
 use crate::configs::{Resource, alter_configs, describe_configs};
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::layout::Layout;
-use crate::snapshot::{fenced, quorum};
 use crate::standings::{NodeStanding, standings};
 use crate::upgrade::{NodeBuild, Versions};
 
@@ -29,8 +29,13 @@ pub struct MemberNode {
     pub node: i32,
     /// The advertised address, or `None` if the cluster no longer knows it.
     pub address: Option<String>,
-    /// Whether the node is active (unfenced).
+    /// The node's health.
+    pub state: NodeState,
+    /// Whether the node is active (unfenced). If the quorum is lost, it must also be known to run.
     pub is_in_service: bool,
+    /// Why the other fields may be out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale_warning: Option<String>,
     /// Whether the node is being decommissioned.
     pub is_leaving: bool,
     /// Whether the node is a controller and not a broker. Its address is then that of its Raft port.
@@ -87,33 +92,37 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     // Fetch this first. Otherwise a node that is unregistered between the requests would appear as a member that is not
     // leaving.
     let leaving = leaving(client, deadline)?;
-    let layout = Layout::fetch_all(client, deadline)?;
-    let quorum = quorum(client, deadline).unwrap_or_default();
+    let (assessment, client) = Assessment::take(client, deadline)?;
+    let client = &client;
+    let layout = assessment.correct(client, Layout::fetch_all(client, deadline)?, deadline);
+    let Assessment { quorum, fenced, .. } = &assessment;
     let mut addresses: BTreeMap<i32, Option<String>> =
-        quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
-    let fenced = fenced(client, deadline);
-    let layout = layout.without(&fenced);
-    let active = layout.nodes.iter().map(|node| node.id);
+        quorum.voters.keys().chain(quorum.learners.keys()).map(|node| (*node, None)).collect();
+    let active = layout.nodes.iter().map(|node| node.id).filter(|node| assessment.responds(*node));
     let versions = Versions::fetch(client, active, deadline).ok().flatten();
     let mut standings = standings(client, deadline).unwrap_or_default();
-    let controllers = quorum.dedicated_controllers(&layout, &fenced);
+    let controllers = quorum.dedicated_controllers(&layout, fenced);
     addresses.extend(controllers.clone());
-    addresses.extend(fenced.into_iter().map(|(node, address)| (node, Some(address.to_string()))));
+    addresses.extend(fenced.iter().map(|(node, address)| (*node, Some(address.to_string()))));
     addresses.extend(layout.nodes.iter().map(|node| (node.id, Some(node.address.to_string()))));
+    let state = |node: i32| assessment.state(node, controllers.contains_key(&node));
     let nodes = addresses.into_iter().map(|(node, address)| MemberNode {
         node,
         address,
         build: versions.as_ref().and_then(|it| it.builds.get(&node).cloned()),
         data_format: versions.as_ref().map(|it| it.data_format),
         standing: standings.remove(&node),
-        is_in_service: layout.has_node(node)
-            || controllers.contains_key(&node) && quorum.voters.get(&node) == Some(&true),
+        state: state(node),
+        // Without a quorum, a failed node is never fenced.
+        is_in_service: state(node) != NodeState::Offline
+            && (!assessment.is_quorum_lost || assessment.is_running(node)),
+        stale_warning: assessment.stale_warning(),
         is_controller_only: controllers.contains_key(&node),
         is_leaving: leaving.contains(&node),
         role: match node {
-            _ if quorum.leader == Some(node) => QuorumRole::Leader,
+            _ if quorum.leader == Some(node) && !assessment.is_quorum_lost => QuorumRole::Leader,
             _ if quorum.voters.contains_key(&node) => QuorumRole::Voter,
-            _ if quorum.learners.contains(&node) => QuorumRole::Learner,
+            _ if quorum.learners.contains_key(&node) => QuorumRole::Learner,
             _ => QuorumRole::None,
         },
         leader_count: layout.partitions().filter(|(_, partition)| partition.leader == Some(node)).count(),

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::checks::{Finding, Level, check, check_without};
+use crate::assessment::NodeState;
+use crate::checks::{Finding, Level, check, check_without, quorum_remedy};
 use crate::remote_status::RemoteStatus;
 use crate::snapshot::Snapshot;
 use crate::standings::NodeStanding;
@@ -18,6 +19,11 @@ pub struct Overview {
     pub is_well: bool,
     /// A one-line summary.
     pub verdict: String,
+    /// Whether the metadata quorum is lost. The metadata is then old.
+    pub is_quorum_lost: bool,
+    /// The age of that old metadata, if the nodes report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata_age_ms: Option<u64>,
     /// The cluster's id.
     pub cluster_id: Option<String>,
     /// All nodes, including offline ones.
@@ -66,37 +72,6 @@ pub struct NodeSummary {
     pub standing: Option<NodeStanding>,
 }
 
-/// The health of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NodeState {
-    /// Active and responding.
-    Ready,
-    /// Active, but its disk is full.
-    Full,
-    /// Active, but all of its log directories have failed.
-    Faulty,
-    /// Active, but unreachable from this client.
-    #[serde(rename = "silent")]
-    Unreachable,
-    /// Offline or fenced.
-    #[serde(rename = "away")]
-    Offline,
-}
-
-impl NodeState {
-    /// Returns the label for text output.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::Full => "full",
-            Self::Faulty => "faulty",
-            Self::Unreachable => "unreachable",
-            Self::Offline => "offline",
-        }
-    }
-}
-
 impl Overview {
     /// Summarizes the health of a cluster.
     pub fn new(snapshot: &Snapshot) -> Self {
@@ -108,10 +83,15 @@ impl Overview {
             (0, warnings) => format!(" {} found.", counted(warnings, "warning")),
             (errors, _) => format!(" {} found.", counted(errors, "error")),
         };
-        let verdict = readiness(&nodes) + &suffix;
+        let is_quorum_lost = snapshot.assessment.is_quorum_lost;
+        let loss =
+            is_quorum_lost.then(|| format!("The metadata quorum is lost: {}. ", quorum_remedy(snapshot)));
+        let verdict = loss.unwrap_or_default() + &readiness(&nodes) + &suffix;
         Self {
             is_well: count(Level::Error) == 0,
             verdict,
+            is_quorum_lost,
+            metadata_age_ms: snapshot.assessment.stale_ms(),
             cluster_id: snapshot.layout.cluster_id.clone(),
             nodes,
             findings,
@@ -125,7 +105,10 @@ impl Overview {
         let findings = check_without(snapshot, node);
         let is_known = snapshot.operations.may_describe();
         let is_well = findings.is_empty() && is_known;
-        let verdict = if findings.is_empty() && !is_known {
+        let is_quorum_lost = snapshot.assessment.is_quorum_lost;
+        let verdict = if is_quorum_lost {
+            format!("Node {node} is not safe to stop now: the metadata quorum is lost.")
+        } else if findings.is_empty() && !is_known {
             format!("Checking whether node {node} is safe to stop requires DESCRIBE on the cluster.")
         } else if is_well {
             format!("Node {node} is safe to stop now: all partitions stay readable and writable without it.")
@@ -135,6 +118,8 @@ impl Overview {
         Self {
             is_well,
             verdict,
+            is_quorum_lost,
+            metadata_age_ms: snapshot.assessment.stale_ms(),
             cluster_id: snapshot.layout.cluster_id.clone(),
             nodes: nodes(snapshot),
             findings,
@@ -148,7 +133,10 @@ fn readiness(nodes: &[NodeSummary]) -> String {
     let others: Vec<String> = nodes
         .iter()
         .filter(|node| node.state != NodeState::Ready)
-        .map(|node| format!("node {} is {}", node.node, node.state.label()))
+        .map(|node| match node.state {
+            NodeState::Unknown => format!("the state of node {} is unknown", node.node),
+            state => format!("node {} is {}", node.node, state.label()),
+        })
         .collect();
     let ready = nodes.len() - others.len();
     match (others.as_slice(), ready) {
@@ -177,8 +165,8 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
     let offline = snapshot
         .offline_nodes()
         .into_iter()
-        .map(|id| (id, snapshot.fenced.get(&id).map(ToString::to_string)));
-    let controller = snapshot.quorum_leader.or(snapshot.layout.controller);
+        .map(|id| (id, snapshot.assessment.fenced.get(&id).map(ToString::to_string)));
+    let controller = snapshot.assessment.controller(&snapshot.layout);
     let mut nodes: Vec<NodeSummary> = active
         .chain(offline)
         .chain(snapshot.dedicated_controllers.clone())
@@ -192,17 +180,15 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
                 build: snapshot.versions.as_ref().and_then(|it| it.builds.get(&id).cloned()),
                 standing: snapshot.ranking.nodes.get(&id).cloned(),
                 address,
-                state: match disks {
-                    Some(Ok(disks)) if disks.free_bytes == Some(0) => NodeState::Full,
-                    Some(Ok(disks))
+                state: match (snapshot.assessment.state(id, is_controller_only), disks) {
+                    (NodeState::Ready, Some(Ok(disks))) if disks.free_bytes == Some(0) => NodeState::Full,
+                    (NodeState::Ready, Some(Ok(disks)))
                         if !disks.failed.is_empty() && disks.dirs.iter().all(|dir| dir.is_offline) =>
                     {
                         NodeState::Faulty
                     }
-                    Some(Ok(_)) => NodeState::Ready,
-                    Some(Err(_)) => NodeState::Unreachable,
-                    None if is_controller_only && snapshot.voters.get(&id) == Some(&true) => NodeState::Ready,
-                    None => NodeState::Offline,
+                    (NodeState::Ready, Some(Err(_))) => NodeState::Unreachable,
+                    (state, _) => state,
                 },
                 is_controller: controller == Some(id),
                 is_controller_only,

@@ -5,28 +5,22 @@ use std::sync::Arc;
 
 use chronik_client::{Address, Client, Deadline};
 use chronik_controller::LEADER_RACKS;
-use chronik_protocol::messages::DescribeQuorumRequest;
-use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use chronik_types::ErrorCode;
 
+use crate::assessment::{Assessment, Report};
 use crate::checks::Finding;
 use crate::configs::{Config, Resource, describe_configs};
 use crate::counts::{Boundaries, Count, RecordCounts};
 use crate::disks::{NodeDisks, disks};
-use crate::error::{AdminError, to_error};
+use crate::error::AdminError;
 use crate::groups::{Group, GroupList, fetch_groups};
 use crate::layout::Layout;
 use crate::links::mirror_links;
 use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
-use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
+use crate::probe::{Operations, describe_cluster};
 use crate::remote_status::RemoteStatus;
 use crate::set_aside::{SetAside, SetAsideFile, StrayDirectory};
 use crate::standings::{Ranking, standings};
 use crate::upgrade::Versions;
-
-/// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
-/// exchange several messages per second.
-const VOTER_INACTIVE_MS: i64 = 5_000;
 
 /// The topic config that turns tiering on.
 pub(crate) const TIERING: &str = "remote.storage.enable";
@@ -38,16 +32,10 @@ const INHERITED_RETENTION: &str = "-2";
 pub struct Snapshot {
     /// The nodes, topics and partitions.
     pub layout: Layout,
-    /// The fenced nodes and their addresses.
-    pub fenced: BTreeMap<i32, Address>,
-    /// The voters of the metadata quorum, and whether each is active.
-    pub voters: BTreeMap<i32, bool>,
+    /// Which nodes work, and whether the layout is current.
+    pub assessment: Assessment,
     /// The voters that are not brokers, and their Raft addresses if the cluster reports them.
     pub dedicated_controllers: BTreeMap<i32, Option<String>>,
-    /// The leader of the metadata quorum.
-    pub quorum_leader: Option<i32>,
-    /// Whether the cluster has a metadata quorum without a leader.
-    pub is_leaderless: bool,
     /// The disk usage of each node.
     pub disks: BTreeMap<i32, Result<NodeDisks, String>>,
     /// The topic settings that the checks need.
@@ -115,9 +103,9 @@ impl Snapshot {
 
     /// Like [`Self::take`], for a caller that needs no lag or calls [`Self::count_records`].
     pub fn take_uncounted(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
+        let (assessment, client) = Assessment::take(client, deadline)?;
         // Skip requests that the ACLs would deny, because each denial is written to the audit log.
-        let ClusterDescription { fenced, operations } = describe_cluster(client, deadline);
-        let operations = operations.unwrap_or_default();
+        let (client, operations) = (&client, assessment.operations);
         let (layout, readable) = if operations.may_describe_configs() {
             let layout = Layout::fetch_all(client, deadline)?;
             let names = layout.topics.keys().cloned().collect();
@@ -125,18 +113,16 @@ impl Snapshot {
         } else {
             Layout::with_readable_configs(client, deadline)?
         };
-        let layout = layout.without(&fenced);
+        let layout = assessment.correct(client, layout, deadline);
         let disks: BTreeMap<i32, Result<NodeDisks, String>> = if operations.may_describe() {
             disks(client, &layout, None, deadline)
         } else {
-            let responses = probe(client, layout.nodes.iter().map(|node| node.id), deadline);
-            responses.map(|(node, response)| (node, response.map(|()| NodeDisks::default()))).collect()
+            let responses = assessment.reports.iter().map(|(node, report)| match report {
+                Report::Unreachable(error) => (*node, Err(error.clone())),
+                Report::Health(_) | Report::Unsupported => (*node, Ok(NodeDisks::default())),
+            });
+            responses.collect()
         };
-        // `DescribeQuorum` is forwarded to the controller, so shorten the wait if the controller is unreachable.
-        let is_unreachable = layout.controller.and_then(|node| disks.get(&node)).is_some_and(Result::is_err);
-        let quorum_deadline =
-            if is_unreachable { deadline.at_most(deadline.straggler_max()) } else { deadline };
-        let quorum = operations.may_describe().then(|| quorum(client, quorum_deadline)).flatten();
         let responding = disks.iter().filter(|(_, disks)| disks.is_ok()).map(|(node, _)| *node);
         let versions = if operations.may_describe() {
             Versions::fetch(client, responding, deadline).ok().flatten()
@@ -148,24 +134,20 @@ impl Snapshot {
         // `Group::out_of_range` needs this order.
         let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
         let groups = fetch_groups(client, deadline);
-        let dedicated_controllers =
-            quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
+        let dedicated_controllers = assessment.quorum.dedicated_controllers(&layout, &assessment.fenced);
         let responding = disks.iter().filter(|(_, disks)| disks.is_ok()).map(|(node, _)| *node);
         let set_aside = SetAside::fetch(client, responding.clone(), "", deadline);
         let mut snapshot = Self {
             set_aside: set_aside.files,
             stray_directories: set_aside.stray_directories,
             mirrors: mirror_links(client, responding, deadline),
-            fenced,
+            assessment,
             dedicated_controllers,
             settings: topic_settings(&readable, &configs),
             ranking: Ranking::new(standings, readable.iter().zip(&configs)),
             starts,
             ends: offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?,
             layout,
-            is_leaderless: quorum.as_ref().is_some_and(|quorum| quorum.leader.is_none()),
-            quorum_leader: quorum.as_ref().and_then(|quorum| quorum.leader),
-            voters: quorum.map(|quorum| quorum.voters).unwrap_or_default(),
             disks,
             groups,
             operations,
@@ -240,33 +222,6 @@ impl Snapshot {
         )
     }
 
-    /// Checks whether the same nodes are fenced and the same nodes respond. The cost does not depend on the number of
-    /// partitions or groups.
-    pub fn has_same_nodes(&self, client: &Client, deadline: Deadline) -> bool {
-        fenced(client, deadline) == self.fenced
-            && probe(client, self.disks.keys().copied(), deadline)
-                .all(|(node, response)| self.disks.get(&node).map(Result::is_ok) == Some(response.is_ok()))
-    }
-
-    /// Simulates stopping a node. Its leaderships pass to another in-sync replica, if there is one.
-    #[must_use]
-    pub fn without_node(mut self, node: i32) -> Self {
-        self.layout.nodes.retain(|other| other.id != node);
-        if let Some(is_active) = self.voters.get_mut(&node) {
-            *is_active = false;
-        }
-        for topic in self.layout.topics.values_mut() {
-            for partition in &mut topic.partitions {
-                partition.in_sync.retain(|other| *other != node);
-                if partition.leader == Some(node) {
-                    let in_sync = |other: &&i32| partition.in_sync.contains(other);
-                    partition.leader = partition.replicas.iter().find(in_sync).copied();
-                }
-            }
-        }
-        self
-    }
-
     /// Returns the number of in-sync replicas that `acks=all` requires. Kafka caps it at the replication factor.
     pub fn required_in_sync(&self, topic: &Arc<str>, replica_count: usize) -> Option<usize> {
         self.settings.get(topic).map(|settings| settings.min_in_sync.min(replica_count))
@@ -276,79 +231,6 @@ impl Snapshot {
 /// Returns the fenced nodes. Kafka reports them from version 4.0.
 pub(crate) fn fenced(client: &Client, deadline: Deadline) -> BTreeMap<i32, Address> {
     describe_cluster(client, deadline).fenced
-}
-
-/// The state of the metadata quorum.
-#[derive(Default)]
-pub(crate) struct Quorum {
-    pub(crate) leader: Option<i32>,
-    /// The voters, and whether each is active.
-    pub(crate) voters: BTreeMap<i32, bool>,
-    /// The non-voting members.
-    pub(crate) learners: Vec<i32>,
-    /// The voters that are known to have started.
-    started: Vec<i32>,
-    /// The Raft addresses of the members.
-    addresses: BTreeMap<i32, String>,
-}
-
-impl Quorum {
-    /// Returns the voters that are not brokers, with their Raft addresses. A voter that has never started may still
-    /// register as a broker.
-    pub(crate) fn dedicated_controllers(
-        &self,
-        layout: &Layout,
-        fenced: &BTreeMap<i32, Address>,
-    ) -> BTreeMap<i32, Option<String>> {
-        let is_broker = |node: i32| {
-            layout.has_node(node)
-                || fenced.contains_key(&node)
-                || layout.partitions().any(|(_, partition)| partition.replicas.contains(&node))
-        };
-        let dedicated = self.started.iter().filter(|node| !is_broker(**node));
-        dedicated.map(|node| (*node, self.addresses.get(node).cloned())).collect()
-    }
-}
-
-/// Fetches the quorum state. Returns `None` if the request fails, as it does on `ZooKeeper`-based clusters.
-pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
-    let request = DescribeQuorumRequest {
-        topics: vec![TopicData {
-            topic_name: "__cluster_metadata".to_owned(),
-            partitions: vec![PartitionData { partition_index: 0 }],
-        }],
-    };
-    let response = client.any(&request, deadline).ok()?;
-    if to_error(response.error_code) == Some(ErrorCode::ClusterAuthorizationFailed) {
-        return None;
-    }
-    let addresses = response.nodes.iter().filter_map(|node| {
-        let listener = node.listeners.first()?;
-        Some((node.node_id, Address { host: listener.host.clone(), port: listener.port }.to_string()))
-    });
-    let addresses = addresses.collect();
-    let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let partition = partition.filter(|partition| to_error(partition.error_code).is_none());
-    let Some(partition) = partition.filter(|partition| partition.leader_id >= 0) else {
-        return Some(Quorum::default());
-    };
-    let leader = partition.leader_id;
-    // The leader reports its current time as its own last caught-up time.
-    let learners = partition.observers.iter().map(|observer| observer.replica_id).collect();
-    let voters = partition.current_voters;
-    let now =
-        voters.iter().find(|voter| voter.replica_id == leader).map(|voter| voter.last_caught_up_timestamp);
-    let is_active = |id: i32, last_fetch: i64| {
-        id == leader || now.is_none_or(|now| now.saturating_sub(last_fetch) < VOTER_INACTIVE_MS)
-    };
-    let started = voters.iter().filter(|voter| {
-        voter.replica_id == leader || voter.last_fetch_timestamp > 0 || voter.replica_directory_id.0 != 0
-    });
-    let started = started.map(|voter| voter.replica_id).collect();
-    let voters = voters
-        .iter()
-        .map(|voter| (voter.replica_id, is_active(voter.replica_id, voter.last_fetch_timestamp)));
-    Some(Quorum { leader: Some(leader), voters: voters.collect(), learners, started, addresses })
 }
 
 /// Fetches the configs that the checks need, in the order of the topics.

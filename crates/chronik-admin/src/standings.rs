@@ -15,7 +15,7 @@ use crate::access::check_cluster_response;
 use crate::configs::{Config, Resource, describe_configs};
 use crate::error::AdminError;
 use crate::layout::{Layout, Partition};
-use crate::snapshot::quorum;
+use crate::quorum::quorum;
 use crate::text::{abbreviated_list, counted};
 
 pub(crate) const DEGRADED: &str = Standing::Degraded.name();

@@ -7,6 +7,7 @@ use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 use serde::Serialize;
 
+use crate::assessment::Assessment;
 use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::counts::Count;
 use crate::disks::{disks, replica_bytes};
@@ -113,6 +114,9 @@ pub struct TopicDetail {
     pub configs: Vec<Config>,
     /// The partitions.
     pub partitions: Vec<PartitionDetail>,
+    /// Why they may be out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale_warning: Option<String>,
     /// The link, if the topic is a read-only mirror.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror_of_link: Option<String>,
@@ -166,7 +170,9 @@ pub fn describe_topics(
     names: &[String],
     deadline: Deadline,
 ) -> Result<Vec<TopicDetail>, AdminError> {
-    let layout = Layout::fetch(client, names, deadline)?;
+    let (assessment, client) = Assessment::take(client, deadline)?;
+    let client = &client;
+    let layout = assessment.correct(client, Layout::fetch(client, names, deadline)?, deadline);
     let resources: Vec<Resource> = names.iter().cloned().map(Resource::Topic).collect();
     let configs = describe_configs(client, &resources, None, deadline)?;
     let disks = disks(client, &layout, Some(names), deadline);
@@ -196,6 +202,7 @@ pub fn describe_topics(
             configs: configs.unwrap_or_default(),
             partitions: partitions.collect(),
             mirror_of_link: mirrors.get(name).cloned(),
+            stale_warning: assessment.stale_warning(),
         }
     };
     Ok(names.iter().zip(configs).map(detail).collect())

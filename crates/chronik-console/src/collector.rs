@@ -292,7 +292,10 @@ impl Collector {
                 Refresh::Selected(_) => matches!(watcher.interest, Interest::Topic(_) | Interest::Group(_)),
                 Refresh::Nodes => false,
             };
-            (watcher.on_update)(is_relevant.then_some(newest))
+            // The page of the nodes must stop calling them safe to stop.
+            let is_withdrawn =
+                watcher.interest == Interest::Nodes && newest.is_ok_and(|view| view.is_outdated);
+            (watcher.on_update)((is_relevant || is_withdrawn).then_some(newest))
         });
         self.state.lock().watchers.extend(watchers);
     }
@@ -310,7 +313,7 @@ impl Collector {
         let mut state = self.state.lock();
         (state.is_fresh, state.metadata_version) = (true, metadata_version);
         match result {
-            Ok((snapshot, moves)) => self.store_view(&mut state, Arc::new(snapshot), Arc::new(moves)),
+            Ok((snapshot, moves)) => self.store_view(&mut state, Arc::new(snapshot), Arc::new(moves), false),
             // Keep the last view and mark it as stale.
             Err(error) => {
                 if let Some(view) = &mut state.view {
@@ -336,9 +339,15 @@ impl Collector {
         // Reassignments progress, and a quorum recovers, without any metadata change.
         let is_stable = is_current && last.moves.is_empty() && last.overview.is_well;
         let refresh = ages.next_refresh(&last.snapshot, &interests, !is_stable);
+        if !is_current
+            && !matches!(refresh, Refresh::Full)
+            && let Some(view) = self.state.lock().view.as_mut().filter(|view| !view.is_outdated)
+        {
+            Arc::make_mut(view).is_outdated = true;
+        }
         let progress = match &refresh {
             Refresh::Full => return None,
-            _ if !last.snapshot.has_same_nodes(&client, deadline) => return None,
+            _ if !last.snapshot.assessment.is_unchanged(&client, deadline) => return None,
             Refresh::Nodes => return Some(refresh),
             Refresh::Lists => SnapshotUpdate::fetch_all(&client, &last.snapshot, deadline).ok()?,
             Refresh::Selected(selection) => {
@@ -353,7 +362,7 @@ impl Collector {
         view.at = self.host.now();
         if matches!(refresh, Refresh::Lists) {
             let (snapshot, moves) = (Arc::clone(&view.snapshot), Arc::clone(&view.moves));
-            self.store_view(&mut state, snapshot, moves);
+            self.store_view(&mut state, snapshot, moves, !is_current);
         }
         Some(refresh)
     }
@@ -367,7 +376,7 @@ impl Collector {
             self.unreachable_message(&error)
         })?;
         // Listing reassignments needs a controller. Brokers before Kafka 2.4 do not support it, so errors are ignored.
-        let can_list = snapshot.operations.may_describe() && !snapshot.is_leaderless;
+        let can_list = snapshot.operations.may_describe() && !snapshot.assessment.is_quorum_lost();
         let fetch = || {
             list_reassignments(&client, &snapshot.layout, &snapshot.disks, deadline.at_most(STRAGGLER_MAX))
                 .ok()
@@ -392,7 +401,13 @@ impl Collector {
     }
 
     /// Builds the view from a snapshot and adds a sample to the history.
-    fn store_view(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Reassignment>>) {
+    fn store_view(
+        &self,
+        state: &mut State,
+        snapshot: Arc<Snapshot>,
+        moves: Arc<Vec<Reassignment>>,
+        is_outdated: bool,
+    ) {
         if let Some(root) = self.root.as_ref().filter(|_| state.view.is_none()) {
             state.history.catch_up(&root.state.lock().history, &snapshot);
         }
@@ -402,6 +417,7 @@ impl Collector {
         state.view = Some(Arc::new(ClusterView {
             at,
             last_error: None,
+            is_outdated,
             node: self.entry.node,
             overview: Arc::new(Overview::new(&snapshot)),
             snapshot,

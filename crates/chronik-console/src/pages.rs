@@ -41,10 +41,14 @@ pub(crate) fn handle(view: &ClusterView, page: Page, name: &str, query: &Query) 
                 data.insert("at".to_owned(), json!(iso_time(view.at)));
                 data.insert("node".to_owned(), json!(view.node));
                 data.insert("trouble".to_owned(), json!(view.last_error));
+                data.insert("stale_warning".to_owned(), json!(view.snapshot.assessment.stale_warning()));
             }
             ConsoleResponse::json(&data)
         }
-        Err(kind) => ConsoleResponse::error(404, &format!("{kind} {name} does not exist.")),
+        Err(kind) => match view.snapshot.groups.missing.first().filter(|_| matches!(page, Page::Group)) {
+            Some(reason) => ConsoleResponse::error(503, &format!("Cannot find group {name}: {reason}.")),
+            None => ConsoleResponse::error(404, &format!("{kind} {name} does not exist.")),
+        },
     }
 }
 
@@ -263,17 +267,19 @@ fn explain_lag(group: &GroupDetail) -> String {
 
 fn nodes(view: &ClusterView) -> Value {
     let snapshot = &view.snapshot;
+    let is_current = !view.is_outdated && view.last_error.is_none();
     let row = |node: &chronik_admin::NodeSummary| {
-        let without = Overview::without_node(snapshot, node.node);
+        let without = is_current.then(|| Overview::without_node(snapshot, node.node));
         let mut row = json!(node);
         if let Some(row) = row.as_object_mut() {
-            row.insert("votes".to_owned(), json!(snapshot.voters.contains_key(&node.node)));
-            row.insert("may_stop".to_owned(), json!(without.is_well));
-            row.insert("without".to_owned(), json!(without.findings));
+            row.insert("votes".to_owned(), json!(snapshot.assessment.is_voter(node.node)));
+            row.insert("may_stop".to_owned(), json!(without.as_ref().is_some_and(|it| it.is_well)));
+            row.insert("without".to_owned(), json!(without.map(|it| it.findings).unwrap_or_default()));
         }
         row
     };
     json!({
+        "is_current": is_current,
         "may_describe": snapshot.operations.may_describe(),
         "cluster_id": snapshot.layout.cluster_id,
         "nodes": view.overview.nodes.iter().map(row).collect::<Vec<_>>(),

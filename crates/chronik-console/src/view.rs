@@ -16,6 +16,8 @@ pub(crate) struct ClusterView {
     pub(crate) at: TimestampMs,
     /// The error of the latest refresh, if it failed and this view is stale.
     pub(crate) last_error: Option<String>,
+    /// Whether the metadata may have changed since the snapshot.
+    pub(crate) is_outdated: bool,
     /// The node that hosts the console.
     pub(crate) node: Option<i32>,
     pub(crate) snapshot: Arc<Snapshot>,

@@ -202,7 +202,8 @@ function content(page, rest, query) {
   if (!page) return html`<h1>Page not found</h1><p class="sub"><a href="#/">Overview</a></p>`;
   const problem = error ?? data?.trouble;
   const notice = problem ? html`<p class="panel notice" role="alert">${problem}${data ? ` Showing data from ${time(data.at)} ${zone()}.` : ""}</p>` : nothing;
-  return html`${notice}${outcome()}${data ? page.draw(data, app, rest, query) : problem ? nothing : html`<p class="sub">Loading…</p>`}`;
+  const stale = data?.stale_warning ? html`<p class="panel notice" role="alert">Warning: ${data.stale_warning}. <a href="#/">Overview</a></p>` : nothing;
+  return html`${notice}${stale}${outcome()}${data ? page.draw(data, app, rest, query) : problem ? nothing : html`<p class="sub">Loading…</p>`}`;
 }
 
 function draw() {

@@ -13,7 +13,8 @@ import { groupPage, groups, groupState, memberCount } from "./groups.js";
 import { remoteStorage, uploadedBytes, uploadedTier } from "./remote.js";
 
 const state = (node) =>
-  node.state === "ready" ? good("ready") : node.state === "silent" ? warned("unreachable") : failed(node.state === "away" ? "offline" : node.state);
+  node.state === "ready" ? good("ready") : node.state === "silent" ? warned("unreachable") : node.state === "unknown" ? warned("unknown")
+    : failed({ away: "offline", not_ready: "not ready" }[node.state] ?? node.state);
 
 const standing = (node) =>
   ["demoted", "unstable", "degraded"].includes(node.standing) ? html`<span class="tag" title=${node.impairment ?? nothing}>${node.standing}</span>` : nothing;
@@ -197,8 +198,8 @@ const nodes = {
   draw(data, app) {
     const stops = data.nodes.filter((node) => node.state !== "away").map((node) => html`<li>
       <span class=${node.may_stop ? "ok" : "warn"} aria-hidden="true">${node.may_stop ? "✓" : "▲"}</span>
-      <p>${node.may_stop ? `Node ${node.node} is safe to stop now.` : `Node ${node.node} is not safe to stop now.`}
-        ${node.without.length ? html`<br><small>Without it: ${node.without.map((found) => found.sentence).join("; ")}.</small>` : nothing}</p></li>`);
+      <p>${node.may_stop ? `Node ${node.node} is safe to stop now.` : data.is_current ? `Node ${node.node} is not safe to stop now.` : `Whether node ${node.node} is safe to stop is unknown until the next refresh.`}
+        ${node.without.length ? html`<br><small>${data.stale_warning ? "Cause" : "Without it"}: ${node.without.map((found) => found.sentence).join("; ")}.</small>` : nothing}</p></li>`);
     const moves = data.moves.map((move) => row([
       [html`<a href=${link("topics", move.topic, "partitions")}>${move.topic}</a>`, "wrap"], [move.partition, "n"], [move.adding.join(", ") || "–"], [move.removing.join(", ") || "–", "wide"],
       [html`${progress(move)} ${size(move.bytes_left)}`, "n"],

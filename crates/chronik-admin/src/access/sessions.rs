@@ -21,7 +21,8 @@ use super::check_cluster_response;
 use crate::error::{AdminError, node_failure_message, reason, to_error};
 use crate::layout::Layout;
 use crate::probe::is_chronik;
-use crate::snapshot::{fenced, quorum};
+use crate::quorum::quorum;
+use crate::snapshot::fenced;
 use crate::text::{counted, shell_quote};
 
 const KAFKA_LIMIT: &str = "Apache Kafka can neither list nor close a user's connections, which last until they must \
@@ -130,7 +131,7 @@ impl Nodes {
         }
         let is_known =
             |id: &i32| fenced.contains_key(id) || reachable.iter().any(|(_, nodes)| nodes.contains(id));
-        let hidden = quorum.learners.iter().filter(|id| !is_known(id));
+        let hidden = quorum.learners.keys().filter(|id| !is_known(id));
         missing.extend(hidden.map(|node| format!("node {node} has no address on this listener")));
         Ok(Self { reachable, missing, has_quorum })
     }

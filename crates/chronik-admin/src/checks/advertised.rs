@@ -9,14 +9,15 @@ use chronik_types::ErrorCode;
 
 use super::Finding;
 use crate::error::to_error;
-use crate::layout::Layout;
+use crate::snapshot::Snapshot;
 use crate::text::abbreviated_list;
 
 const CHECK: &str = "advertised";
 const ADVICE: &str =
     "set CHRONIK_ADVERTISE on that node, or CHRONIK_EXTERNAL_LISTENERS for clients outside its network";
 
-pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec<Finding> {
+pub(super) fn check(client: &Client, snapshot: &Snapshot, deadline: Deadline) -> Vec<Finding> {
+    let layout = &snapshot.layout;
     let mut findings = Vec::new();
     let mut by_address: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for node in &layout.nodes {
@@ -48,7 +49,9 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
         }],
         ..DescribeConfigsRequest::default()
     };
-    let requests = layout.nodes.iter().map(|node| (node.id, request(node.id))).collect();
+    // The address is not to blame if the other nodes have no contact with the node either.
+    let running = layout.nodes.iter().filter(|node| !snapshot.assessment.may_be_down(node.id));
+    let requests = running.map(|node| (node.id, request(node.id))).collect();
     for (node, response) in client.each(requests, deadline) {
         match response {
             Ok(response) => {

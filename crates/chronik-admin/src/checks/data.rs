@@ -65,7 +65,8 @@ pub(super) fn check_set_aside(snapshot: &Snapshot) -> Vec<Finding> {
         SetAsideFile::summarize(&files)
     );
     let advice = format!(
-        "save them with 'chronik set-aside print {0}', then run 'chronik set-aside discard {0}'",
+        "save them with 'chronik set-aside print {}', and before you discard them, see \
+         docs/recovery.md#recover-set-aside-records",
         first.topic
     );
     vec![Finding::error(CHECK, sentence).advise(advice).about(Subject::Topic(first.topic.clone()))]
@@ -115,7 +116,7 @@ pub(super) fn check_lost(scrapes: &[(i32, &str)]) -> Vec<Finding> {
         );
         let advice =
             "find the offsets in the node's log, and produce them again; a restart clears this error";
-        Some(Finding::error(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
+        Some(Finding::error(CHECK, sentence).advise_restart(*node, advice))
     });
     findings.collect()
 }
@@ -129,7 +130,7 @@ pub(super) fn check_unissued(scrapes: &[(i32, &str)]) -> Vec<Finding> {
              its volume, or on an older copy of its data"
         );
         let advice = "check the data directory, and find the client in the node's log; a restart clears this warning";
-        Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
+        Some(Finding::warning(CHECK, sentence).advise_restart(*node, advice))
     });
     findings.collect()
 }

@@ -65,7 +65,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         for (path, remedy) in disks.dirs.iter().filter_map(|dir| Some((&dir.path, dir.remedy()?))) {
             let sentence =
                 format!("node {id} has offline replicas in {path}, which was removed from log.dirs");
-            findings.push(Finding::error(CHECK, sentence).advise(remedy).about(Subject::Node(*id)));
+            findings.push(Finding::error(CHECK, sentence).advise_restart(*id, &remedy));
         }
         for disk in Disk::all(*id, disks) {
             let Disk { name, free_bytes, total_bytes, .. } = &disk;
@@ -96,7 +96,7 @@ pub(super) fn check_recreated(scrapes: &[(i32, &str)]) -> Vec<Finding> {
              are in remote storage"
         );
         let advice = "find the partitions in the node's log, and produce the records again; a restart clears this warning";
-        Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
+        Some(Finding::warning(CHECK, sentence).advise_restart(*node, advice))
     });
     findings.collect()
 }

@@ -46,7 +46,16 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
             "{}: min.insync.replicas is 1, so acks=all may write to only one replica",
             abbreviated_list(&loose)
         );
-        findings.push(finding(sentence, &loose, "min.insync.replicas=2"));
+        let mut found = finding(sentence, &loose, "min.insync.replicas=2");
+        // With fewer replicas in sync, that setting stops writes at once, or with the next restart.
+        let mut partitions =
+            loose.iter().filter_map(|name| snapshot.layout.topics.get(*name)).flat_map(|it| &it.partitions);
+        if partitions.any(|it| it.in_sync.len() < REPLICAS_WANTED) {
+            found.advice = found
+                .advice
+                .map(|it| format!("once each partition has {REPLICAS_WANTED} replicas in sync: {it}"));
+        }
+        findings.push(found);
     }
     let tight = topics(|replicas, min| replicas > 1 && min >= replicas);
     if !tight.is_empty() {
@@ -54,7 +63,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
             "{}: min.insync.replicas is not below the replication factor, so one stopped node blocks writes",
             abbreviated_list(&tight)
         );
-        let advice = "add a replica, or lower min.insync.replicas";
+        let advice = "add a replica; a lower min.insync.replicas may lose acknowledged records";
         findings.push(Finding::warning(CHECK, sentence).advise(advice).about(first(&tight)));
     }
     findings

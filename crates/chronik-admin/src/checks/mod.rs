@@ -16,6 +16,7 @@ mod exposed;
 mod groups;
 mod host;
 pub(crate) mod identity;
+mod lag;
 pub(crate) mod links;
 mod loss;
 mod nodes;
@@ -27,6 +28,7 @@ mod remote;
 mod retention;
 pub(crate) mod schemas;
 mod scrape;
+mod stopping;
 mod streams;
 pub(crate) mod tables;
 mod versions;
@@ -43,7 +45,9 @@ use crate::snapshot::Snapshot;
 
 pub(crate) use clusters::check as check_cluster_ids;
 pub(crate) use groups::is_rebalance_stalled;
+pub(crate) use quorum::remedy as quorum_remedy;
 pub(crate) use remote::CHECK as REMOTE_CHECK;
+pub use stopping::check_without;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -102,6 +106,12 @@ impl Finding {
         Self { advice: Some(advice.into()), ..self }
     }
 
+    /// Sets advice that includes a node's restart, which may stop writes.
+    pub(crate) fn advise_restart(self, node: i32, advice: &str) -> Self {
+        self.advise(format!("{advice}; in a cluster, first run 'chronik status --without {node}'"))
+            .about(Subject::Node(node))
+    }
+
     pub(crate) fn about(self, subject: Subject) -> Self {
         Self { about: Some(subject), ..self }
     }
@@ -115,8 +125,8 @@ impl Finding {
 /// Runs the checks that need only a snapshot. Returns the findings, most severe first.
 pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let checks = [
-        nodes::check,
         quorum::check,
+        nodes::check,
         partitions::check_online,
         data::check_missing,
         data::check_set_aside,
@@ -133,8 +143,18 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(snapshot)).collect();
     findings.extend_from_slice(&snapshot.losses);
-    findings.sort_by_key(|finding| finding.level);
+    prioritize(snapshot, &mut findings);
     findings
+}
+
+/// Sorts findings, the most severe first. A lost quorum precedes all others, and only its advice stays: changes fail until
+/// it is back, and a node that is restarted meanwhile does not return.
+pub(crate) fn prioritize(snapshot: &Snapshot, findings: &mut [Finding]) {
+    let can_wait = |finding: &Finding| snapshot.assessment.is_quorum_lost && finding.check != quorum::CHECK;
+    findings.sort_by_key(|finding| (finding.level, can_wait(finding)));
+    for finding in findings.iter_mut().filter(|finding| can_wait(finding)) {
+        finding.advice = None;
+    }
 }
 
 /// Runs the snapshot checks and the checks that send further Kafka requests from this machine.
@@ -145,17 +165,19 @@ pub(crate) fn run_protocol_checks(
     deadline: Deadline,
 ) -> Vec<Finding> {
     let mut findings = check(snapshot);
-    nodes::add_last_fetch_time(client, snapshot, &mut findings, deadline);
+    nodes::add_last_fetch_time(snapshot, &mut findings);
     findings.extend(loss::check_elections(client, &snapshot.layout, deadline));
     findings.extend(loss::check_internal_replicas(snapshot));
     findings.extend(dead_letters::check(client, snapshot, deadline));
     findings.extend(racks::check(snapshot));
     findings.extend(quorum::check_racks(snapshot));
     findings.extend(reach::check(bootstrap, deadline));
-    findings.extend(advertised::check(client, &snapshot.layout, deadline));
+    findings.extend(advertised::check(client, snapshot, deadline));
     findings.extend(versions::check(client, &snapshot.layout, deadline));
     findings.extend(snapshot.versions.as_ref().and_then(versions::check_builds));
-    findings.extend(balance::check(snapshot));
+    if !snapshot.assessment.is_quorum_lost {
+        findings.extend(balance::check(snapshot));
+    }
     findings.extend(retention::check_disk_space(snapshot));
     findings
 }
@@ -165,6 +187,7 @@ pub(crate) fn run_sample_checks(snapshot: &Snapshot, second: &SecondSample) -> V
     let mut findings = retention::check_age(snapshot, &second.ends, &second.newest, second.began);
     findings.extend(disks::check_growth(snapshot, second));
     findings.extend(groups::check_consumers(snapshot, second));
+    findings.extend(lag::check(snapshot, second));
     findings.extend(groups::check_rebalances(snapshot, second));
     findings
 }
@@ -204,14 +227,6 @@ pub(crate) fn run_http_checks(
         findings.extend(check(&scrapes));
     }
     (findings, responses.into_values().find_map(Result::err))
-}
-
-/// Returns the errors that stopping `node` would cause.
-pub fn check_without(snapshot: &Snapshot, node: i32) -> Vec<Finding> {
-    let then = snapshot.clone().without_node(node);
-    let checks = [quorum::check, partitions::check_online, partitions::check_writable];
-    let findings = checks.iter().flat_map(|check| check(&then));
-    findings.filter(|finding| finding.level == Level::Error).collect()
 }
 
 #[cfg(test)]

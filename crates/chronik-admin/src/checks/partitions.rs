@@ -9,10 +9,13 @@ use crate::layout::Partition;
 use crate::snapshot::Snapshot;
 use crate::text::{abbreviated_list, shell_quote};
 
-const CHECK: &str = "partitions";
+pub(super) const CHECK: &str = "partitions";
 
 /// Reports partitions without a leader.
 pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
+    if snapshot.assessment.is_quorum_lost {
+        return report_without_quorum(snapshot).into_iter().collect();
+    }
     let is_lost = |partition: &Partition| {
         let is_active = |node: &i32| snapshot.layout.has_node(*node);
         match partition.in_sync.as_slice() {
@@ -32,6 +35,21 @@ pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
         .into_iter()
         .flatten()
         .collect()
+}
+
+/// Reports the partitions that have stopped with the quorum. Old metadata cannot tell whether any has lost records.
+fn report_without_quorum(snapshot: &Snapshot) -> Option<Finding> {
+    let offline = partitions(snapshot, |_, partition| partition.leader.is_none());
+    let sentence = match offline.as_slice() {
+        [] => return None,
+        [one] => format!("{one} is offline, and stays so without a quorum"),
+        several => format!(
+            "{} partitions are offline, and stay so without a quorum: {}",
+            several.len(),
+            abbreviated_list(several)
+        ),
+    };
+    Some(Finding::error(CHECK, sentence).about(first(&offline)))
 }
 
 /// Reports partitions without a leader although an in-sync replica is online.

@@ -3,20 +3,34 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Address, Node};
+use chronik_protocol::messages::DescribeHealthResponse;
 use chronik_types::TopicPartition;
 use chronik_types::log_event::RebalanceCause;
 
 use super::*;
+use crate::assessment::{Assessment, Report};
 use crate::disks::NodeDisks;
 use crate::events::{Event, EventKind};
 use crate::groups::{Group, Member, Topology};
 use crate::layout::{Layout, Partition, Topic};
 use crate::offsets::{OffsetAndTimestamp, Offsets};
 use crate::overview::Overview;
+use crate::quorum::Quorum;
 use crate::snapshot::{Retention, Snapshot, TopicSettings};
 
+mod assessment;
+mod falling_behind;
 mod remote;
 mod standings;
+
+fn healthy() -> DescribeHealthResponse {
+    DescribeHealthResponse {
+        is_confirmed: true,
+        has_quorum_lease: true,
+        voters: vec![1, 2, 3],
+        ..Default::default()
+    }
+}
 
 /// Builds a cluster with three voters and the given active nodes. Each topic is `NAME MIN_ISR REPLICAS/ISR…`; the first
 /// in-sync replica is the leader.
@@ -25,7 +39,15 @@ fn cluster(active: &[i32], topics: &[&str]) -> Snapshot {
     let nodes = active.iter().map(|id| Node { id: *id, address: address(id), rack: None });
     let mut snapshot = Snapshot {
         layout: Layout { nodes: nodes.collect(), controller: Some(1), ..Layout::default() },
-        voters: (1..=3).map(|id| (id, active.contains(&id))).collect(),
+        assessment: Assessment {
+            reports: active.iter().map(|id| (*id, Report::Health(healthy()))).collect(),
+            quorum: Quorum {
+                leader: active.first().copied(),
+                voters: (1..=3).map(|id| (id, active.contains(&id))).collect(),
+                ..Quorum::default()
+            },
+            ..Assessment::default()
+        },
         disks: active.iter().map(|id| (*id, Ok(NodeDisks::default()))).collect::<BTreeMap<_, _>>(),
         ..Snapshot::default()
     };

@@ -1,6 +1,6 @@
 //! `node list`: lists the cluster's nodes.
 
-use chronik_admin::{MemberNode, member_nodes};
+use chronik_admin::{MemberNode, NodeState, member_nodes};
 use clap::Args;
 
 use crate::error::{CliError, Exit};
@@ -23,6 +23,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             session.output.json(&nodes)?;
         } else {
             session.output.table(&table(&nodes))?;
+            if let Some(warning) = nodes.first().and_then(|node| node.stale_warning.as_ref()) {
+                session.output.remark(warning)?;
+            }
         }
         Ok(Exit::Success)
     })
@@ -42,11 +45,11 @@ pub(super) fn table(nodes: &[MemberNode]) -> Table {
         "STANDING",
     ]);
     for node in nodes {
-        let state = match (node.is_in_service, node.is_leaving) {
-            (true, false) => "active",
-            (true, true) => "leaving",
-            (false, false) => "offline",
-            (false, true) => "offline, leaving",
+        let state = match (node.state, node.is_leaving) {
+            (NodeState::Ready, false) => "active".to_owned(),
+            (NodeState::Ready, true) => "leaving".to_owned(),
+            (state, false) => state.label().to_owned(),
+            (state, true) => format!("{}, leaving", state.label()),
         };
         table.row([
             node.node.to_string(),

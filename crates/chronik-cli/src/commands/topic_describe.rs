@@ -54,6 +54,9 @@ fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> 
         }
         session.output.table(&if topic.is_tiered() { tiered_table(topic) } else { table(topic) })?;
     }
+    if let Some(warning) = topics.first().and_then(|topic| topic.stale_warning.as_ref()) {
+        session.output.remark(warning)?;
+    }
     Ok(Exit::Success)
 }
 

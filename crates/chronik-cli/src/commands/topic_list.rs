@@ -64,7 +64,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             Sort::Size => topics.sort_by_key(|topic| Reverse(topic.size_bytes)),
             Sort::Records => topics.sort_by_key(|topic| Reverse(topic.record_count)),
         }
-        print(session, &topics, &snapshot.groups.missing)
+        let missing: Vec<_> =
+            snapshot.assessment.stale_warning().into_iter().chain(snapshot.groups.missing).collect();
+        print(session, &topics, &missing)
     })
 }
 

@@ -52,15 +52,17 @@ fn impairment_is_reported_also_if_it_is_not_enforced() {
 #[test]
 fn rack_that_the_quorum_depends_on_is_reported() {
     let run = |racks: &str, voter_count: i32| {
-        let voters = (1..=voter_count).map(|id| (id, true)).collect();
-        messages(quorum::check_racks(&Snapshot { voters, ..with_racks(Snapshot::default(), racks) }))
+        let mut snapshot = with_racks(Snapshot::default(), racks);
+        snapshot.assessment.quorum.voters = (1..=voter_count).map(|id| (id, true)).collect();
+        messages(quorum::check_racks(&snapshot))
     };
     assert_eq!(run("aaabbbccc", 5), ["rack a has 3 of 5 voters, so its failure loses the metadata quorum"]);
     assert_eq!(run("ab", 2), ["rack a has 1 of 2 voters, so its failure loses the metadata quorum"]);
     for (racks, voter_count) in [("aabbc", 5), ("abc", 3), ("aaa", 3), ("", 3), ("ab", 0)] {
         assert_eq!(run(racks, voter_count), [""; 0], "{racks}");
     }
-    let mut dedicated = Snapshot { voters: [(3, true)].into(), ..with_racks(Snapshot::default(), "ab") };
+    let mut dedicated = with_racks(Snapshot::default(), "ab");
+    dedicated.assessment.quorum.voters = [(3, true)].into();
     set_standing(&mut dedicated, 3, "normal");
     assert!(quorum::check_racks(&dedicated).unwrap().sentence.ends_with("voters without a rack: 3"));
     // Kafka has no standings.
