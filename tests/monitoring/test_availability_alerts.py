@@ -1,4 +1,4 @@
-"""Evaluates the alerts for nodes, missing logs and certificates on synthetic series, with their real durations."""
+"""Evaluates the alerts for nodes, groups, logs and certificates on synthetic series, with their real durations."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ ALERTS = Path(__file__).parents[2] / "docs/monitoring/alerts.yml"
 UP, INFO = 'up{job="a",instance="1"}', 'chronik_build_info{job="a",instance="1"}'
 EXPIRY = "chronik_tls_certificate_expiry_timestamp_seconds"
 RECREATED, STARTED = "chronik_recreated_logs", "process_start_time_seconds"
+LAG, OFFSET = (f'kafka_consumergroup_{name}_sum{{consumergroup="g",topic="t"}}' for name in ("lag", "current_offset"))
 DAY_S = 86400
 STANDING = 'chronik_node_standing{{node="3",standing="{}"}}'
 
@@ -38,6 +39,13 @@ STANDING = 'chronik_node_standing{{node="3",standing="{}"}}'
         pytest.param({STANDING.format("degraded"): "1x30"}, ["NodeImpaired"], id="degraded"),
         pytest.param({STANDING.format("unstable"): "1x30"}, ["NodeImpaired"], id="unstable"),
         pytest.param({STANDING.format(name): "1x30" for name in ("normal", "settling", "demoted")}, [], id="demoted"),
+        pytest.param({"chronik_metadata_age_seconds": "0x28 60 120"}, ["MetadataStale"], id="stale"),
+        pytest.param({"chronik_metadata_age_seconds": "0x29 2"}, [], id="election"),
+        pytest.param({LAG: "0+5400x30", OFFSET: "0+600x30"}, ["GroupFallingBehind"], id="falling-behind"),
+        pytest.param({LAG: "0+5x30", OFFSET: "0+600x30"}, ["GroupFallingBehind"], id="falling-behind-slowly"),
+        pytest.param({LAG: "10 500 " * 16, OFFSET: "0+600x30"}, [], id="rhythm-of-commits"),
+        pytest.param({LAG: "0x9 90000-600x20", OFFSET: "0+600x30"}, [], id="catching-up"),
+        pytest.param({"chronik_sharegroup_lag": "0+90x30"}, ["ShareGroupFallingBehind"], id="share-group"),
         pytest.param({"chronik_lost_partitions": "0x29 1"}, ["LogMissing"], id="lost"),
         pytest.param({"chronik_unissued_id_seen": "0x29 1"}, ["UnissuedIdUsed"], id="unissued-id"),
         pytest.param({RECREATED: "1x30", STARTED: "0x30"}, ["LogMissing"], id="recreated"),

@@ -40,6 +40,14 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} active controllers instead of one"
           runbook: docs/troubleshooting.md#quorum
+      - alert: MetadataStale
+        expr: chronik_metadata_age_seconds > 30
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has had no contact with the quorum for {{ $value | humanizeDuration }}, so its counts of
+            nodes and partitions are that old
+          runbook: docs/troubleshooting.md#quorum
       - alert: PartitionOffline
         expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 10s
@@ -168,6 +176,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumergroup }} is stuck on {{ $labels.topic }} with a lag of {{ $value }} records"
+          runbook: docs/troubleshooting.md#groups
+      # A lag rises and falls with each commit, so it must leave its earlier range. GroupStuck covers a group without commits.
+      - alert: GroupFallingBehind
+        expr: >-
+          min by (job, consumergroup, topic) (min_over_time(kafka_consumergroup_lag_sum[5m]))
+          > max by (job, consumergroup, topic) (max_over_time(kafka_consumergroup_lag_sum[5m] offset 10m))
+          and on (job, consumergroup, topic) changes(kafka_consumergroup_current_offset_sum[10m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} consumes {{ $labels.topic }} too slowly: its lag has grown to {{ $value }} records"
+          runbook: docs/troubleshooting.md#groups
+      - alert: ShareGroupFallingBehind
+        expr: >-
+          min_over_time(chronik_sharegroup_lag[5m]) > max_over_time(chronik_sharegroup_lag[5m] offset 10m)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lag of {{ $labels.group }} in {{ $labels.topic }}-{{ $labels.partition }} has grown to {{ $value }} records"
           runbook: docs/troubleshooting.md#groups
       - alert: LinkLagGrowing
         expr: >-
