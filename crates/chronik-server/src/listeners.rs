@@ -219,8 +219,7 @@ fn advertised_host(
     let (host, names) = match external.find(|it| Some(it.name.as_str()) == listener.name.as_deref()) {
         Some(it) => (it.advertised.as_ref().map(|(host, _)| host.clone()), ["external.listeners"; 2]),
         None => {
-            // A container without an advertised address gives this name to its host's clients (ADR 65).
-            let localhost = (!config.values.image.host_addresses.is_empty()).then(|| "localhost".to_owned());
+            let localhost = config.advertises_localhost().then(|| "localhost".to_owned());
             (
                 config.advertise.as_ref().map(|it| it.host.clone()).or(localhost),
                 ["advertise", "cluster.peers"],

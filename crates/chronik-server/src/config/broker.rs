@@ -24,6 +24,11 @@ const SEGMENT_BYTES_MIN: i32 = 1_048_576;
 const REPLICATION_FACTORS: &[&str] = &["replication.factor", "offsets.topic.replication.factor"];
 
 impl Config {
+    /// Whether this is a container that gives `localhost` to its host's clients (ADR 65).
+    pub(crate) fn advertises_localhost(&self) -> bool {
+        !self.values.image.host_addresses.is_empty()
+    }
+
     /// The broker's configuration. `kafka_port` is the port that was actually bound.
     pub fn broker(&self, kafka_port: u16) -> BrokerConfig {
         let mut settings = Settings::clone(self);
