@@ -115,7 +115,7 @@ impl Assessment {
                 Ok(health) => drop(self.reports.insert(id, Report::Health(health))),
                 Err(ClientError::Unsupported { .. }) => unsupported.push(id),
                 Err(error) => {
-                    drop(self.reports.insert(id, Report::Unreachable(node_failure_message(id, &error))))
+                    self.reports.insert(id, Report::Unreachable(node_failure_message(id, &error)));
                 }
             }
         }

@@ -133,9 +133,9 @@ fn readiness(nodes: &[NodeSummary]) -> String {
     let others: Vec<String> = nodes
         .iter()
         .filter(|node| node.state != NodeState::Ready)
-        .map(|node| match node.state {
-            NodeState::Unknown => format!("the state of node {} is unknown", node.node),
-            state => format!("node {} is {}", node.node, state.label()),
+        .map(|node| {
+            let subject = if node.state == NodeState::Unknown { "the state of node" } else { "node" };
+            format!("{subject} {} is {}", node.node, node.state.label())
         })
         .collect();
     let ready = nodes.len() - others.len();

@@ -216,15 +216,12 @@ fn advertised_host(
         });
     }
     let mut external = config.external_listeners.iter().flat_map(ExternalListeners::as_slice);
-    let (host, names) = match external.find(|it| Some(it.name.as_str()) == listener.name.as_deref()) {
-        Some(it) => (it.advertised.as_ref().map(|(host, _)| host.clone()), ["external.listeners"; 2]),
-        None => {
-            let localhost = config.advertises_localhost().then(|| "localhost".to_owned());
-            (
-                config.advertise.as_ref().map(|it| it.host.clone()).or(localhost),
-                ["advertise", "cluster.peers"],
-            )
-        }
+    let external = external.find(|it| Some(it.name.as_str()) == listener.name.as_deref());
+    let (host, names) = if let Some(it) = external {
+        (it.advertised.as_ref().map(|(host, _)| host.clone()), ["external.listeners"; 2])
+    } else {
+        let localhost = config.advertises_localhost().then(|| "localhost".to_owned());
+        (config.advertise.as_ref().map(|it| it.host.clone()).or(localhost), ["advertise", "cluster.peers"])
     };
     let given = names.into_iter().find(|name| config.values.is_set(name));
     let setting =

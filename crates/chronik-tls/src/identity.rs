@@ -147,7 +147,7 @@ impl Identities {
                     presented,
                     ..
                 })) if host.is_some() || leaf.alternative_names(IP_ADDRESS).is_empty() => {
-                    names.extend(presented)
+                    names.extend(presented);
                 }
                 Ok(_) | Err(_) => return Ok(()),
             }

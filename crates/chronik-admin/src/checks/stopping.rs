@@ -53,11 +53,11 @@ fn check_in_sync_nodes(then: &Snapshot) -> Vec<Finding> {
         |id: &i32| then.layout.partitions().any(|(_, it)| it.leader.is_some() && it.in_sync.contains(id));
     let doubtful = then.assessment.reports.keys().chain(then.assessment.fenced.keys()).copied();
     let findings = doubtful.filter(|id| !then.assessment.is_proven(*id)).filter(is_needed).map(|id| {
-        let state = match then.assessment.state(id, false) {
-            NodeState::Ready | NodeState::Unknown => {
-                "has no proven contact with the metadata quorum".to_owned()
-            }
-            state => format!("is {}", state.label()),
+        let state = then.assessment.state(id, false);
+        let state = if matches!(state, NodeState::Ready | NodeState::Unknown) {
+            "has no proven contact with the metadata quorum".to_owned()
+        } else {
+            format!("is {}", state.label())
         };
         Finding::error(nodes::CHECK, format!("partitions depend on node {id}, which {state}"))
             .about(Subject::Node(id))

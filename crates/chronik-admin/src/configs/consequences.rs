@@ -160,7 +160,7 @@ fn topic_changes(
         match configs {
             Ok(configs) => changes.push(TopicChange::new(topic, &configs, values, old_defaults)),
             Err(reason) => {
-                found.push(format!("cannot tell whether this deletes records of {topic}: {reason}"))
+                found.push(format!("cannot tell whether this deletes records of {topic}: {reason}"));
             }
         }
     }

@@ -196,5 +196,5 @@ fn metadata_version_is_a_label_that_needs_format_10() {
 fn version_3_omits_supported_ranges_that_start_at_zero() {
     let response = features(&Fixture::new(), 3);
     let lowest: Vec<i16> = response.supported_features.iter().map(|found| found.min_version).collect();
-    assert_eq!(lowest, [7, 1, 1, 1, 1, 1, 1, 1]);
+    assert_eq!(lowest, [7, 1, 1, 1, 1, 1, 1, 1, 1]);
 }

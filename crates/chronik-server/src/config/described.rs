@@ -108,7 +108,7 @@ impl Config {
                 let is_offered =
                     |it: &Mechanism| listeners.iter().any(|listener| listener.offered().contains(it));
                 let names: Vec<&str> =
-                    Mechanism::ALL.into_iter().filter(is_offered).map(|it| it.name()).collect();
+                    Mechanism::ALL.into_iter().filter(is_offered).map(Mechanism::name).collect();
                 return Some(names.join(","));
             }
             "ssl.client.auth" => {

@@ -70,7 +70,7 @@ impl Config {
             "advertise" => self.advertise = values.parse(name)?,
             "external.listeners" => self.external_listeners = values.parse(name)?,
             "max.connections.per.ip.overrides" => {
-                self.max_connections_per_ip_overrides = values.parse(name)?
+                self.max_connections_per_ip_overrides = values.parse(name)?;
             }
             "log" => self.log = values.parse(name)?,
             // Each listener parses these two again, with its own overrides.

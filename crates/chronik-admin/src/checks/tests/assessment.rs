@@ -41,7 +41,7 @@ fn member_is_active_only_after_a_new_contact_or_with_a_proof() {
         ..Quorum::default()
     };
     assert!(quorum.require_contact(1_000, |id| id == 3), "nodes 4 and 5 may still be active");
-    assert_eq!(Vec::from_iter(quorum.voters.values().copied()), [true, true, true, false, false]);
+    assert_eq!(quorum.voters.values().copied().collect::<Vec<_>>(), [true, true, true, false, false]);
     assert!(!quorum.require_contact(1_000, |id| id == 3));
 }
 
@@ -114,7 +114,7 @@ fn lost_quorum_comes_first_and_names_the_nodes_to_start() {
     let wanted = "3 partitions are offline, and stay so without a quorum: orders-0, orders-1, orders-2";
     assert!(sentences(&snapshot).contains(&wanted.to_owned()));
     let advised = overview.findings.iter().enumerate().filter(|(_, it)| it.advice.is_some());
-    assert_eq!(Vec::from_iter(advised.map(|(index, it)| (index, it.check))), [(0, "quorum")]);
+    assert_eq!(advised.map(|(index, it)| (index, it.check)).collect::<Vec<_>>(), [(0, "quorum")]);
     assert!(snapshot.assessment.may_be_down(2) && !Overview::without_node(&snapshot, 1).is_well);
 }
 
