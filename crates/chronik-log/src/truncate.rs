@@ -465,14 +465,19 @@ fn refresh_max_timestamp(segment: &mut Segment, file: &dyn DiskFile) -> Result<(
         indexed.map_or(-1, |entry| segment.base_offset.saturating_add(i64::from(entry.relative_offset)));
     let from = segment.offset_index.last().map_or(0, |entry| u64::from(entry.position));
     segment.bytes_since_index = segment.size_bytes.saturating_sub(from);
-    let mut walker = BatchWalker::headers(file, from, segment.size_bytes);
-    while let Some(found) = walker.next_header()? {
-        let timestamp = found.header.max_timestamp.get();
-        if timestamp > segment.max_timestamp {
-            segment.max_timestamp = timestamp;
-            segment.offset_of_max_timestamp = found.last_offset();
+    let latest_from = |position| -> Result<(i64, i64), ScanError> {
+        let mut latest = (segment.max_timestamp, segment.offset_of_max_timestamp);
+        let mut walker = BatchWalker::headers(file, position, segment.size_bytes);
+        while let Some(found) = walker.next_header()? {
+            if latest.0 < found.header.max_timestamp.get() {
+                latest = (found.header.max_timestamp.get(), found.last_offset());
+            }
         }
-    }
+        Ok(latest)
+    };
+    // The index has no checksum.
+    (segment.max_timestamp, segment.offset_of_max_timestamp) =
+        latest_from(from).or_else(|_| latest_from(0))?;
     if segment.size_bytes == 0 {
         segment.first_timestamp = -1;
     }

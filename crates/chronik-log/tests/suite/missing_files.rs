@@ -267,6 +267,21 @@ fn a_truncation_does_not_take_its_largest_timestamp_from_a_zeroed_index() {
 }
 
 #[test]
+fn a_truncation_survives_a_flipped_position_in_the_offset_index() {
+    for end in 5..25 {
+        let node = Node::new(LogConfig { index_interval_bytes: 1, ..LogConfig::default() });
+        append_values(&node.log(), 30);
+        node.manager.shutdown(now_at(0)).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        let log = node.log();
+        // Each entry has 8 bytes, and the first batch has none.
+        node.disk.corrupt(&segment(0, "index"), (end - 1) * 8 - 1, 1).unwrap();
+        log.truncate_to(now_at(0), Offset(end.cast_signed())).unwrap();
+        append(&log, batch(BASE_MS, &[b"value"])).unwrap();
+    }
+}
+
+#[test]
 fn a_compacted_segment_that_is_replaced_by_its_uncompacted_copy_is_read_again() {
     // With equal batches, the former size is a batch boundary of the copy.
     for (is_open, first_value, is_merged) in
