@@ -52,6 +52,8 @@ impl World {
         if self.nodes[node].membership == Membership::Left {
             return;
         }
+        // An election waits 30 s for a dead member, which is longer than the applications may stall.
+        let may_die = may_die && !self.plan.checks_liveness;
         if may_die && !self.is_healed && self.nodes[node].serving().is_some() && self.rng.chance(DIES_PERCENT)
         {
             self.fail_permanently(node);

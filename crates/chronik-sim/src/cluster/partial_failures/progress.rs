@@ -110,6 +110,7 @@ impl World {
     }
 
     pub(super) fn reassign(&mut self, index: PartitionIndex, target: &[NodeId]) {
+        self.checkers.reassignment_in_doubt((TOPIC.to_owned(), index), Some(target.to_vec()));
         let replicas = Some(target.iter().map(|node| node.get()).collect());
         let partitions = vec![ReassignablePartition { partition_index: index.get(), replicas }];
         let topics = vec![ReassignableTopic { name: TOPIC.to_owned(), partitions }];
