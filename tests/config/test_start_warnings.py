@@ -264,7 +264,7 @@ def test_check_writes_nothing(binary: Path, tmp_path: Path) -> None:
     node.kill()
     (tmp_path / "data/directory-id").unlink(missing_ok=True)
     (tmp_path / "data/new-disk").touch()
-    assert unchanging_check() == []
+    assert unchanging_check() == unchanging_check("--data-dir", f"{tmp_path}/metadata/../data") == []
     (tmp_path / "metadata").rename(tmp_path / "moved")
     (tmp_path / "data/raft").unlink()
     (warning,) = unchanging_check("--metadata-log-dir", str(tmp_path / "moved"))

@@ -75,7 +75,8 @@ impl Directory {
     /// The node that the directory belongs to, if that is not `node`.
     pub(super) fn other_owner(data_dir: &Path, node: NodeId) -> Option<NodeId> {
         // Opening the directory reports any other failure.
-        let (disk, dir) = (metadata_dir::copy_to_memory(data_dir).ok()?, data_dir.join(METADATA_DIR));
+        let (disk, data_dir) = metadata_dir::copy_to_memory(data_dir).ok()?;
+        let dir = data_dir.join(METADATA_DIR);
         let Err(StoreError::OtherNode { found, .. }) = summarize_log(disk, &dir, node) else { return None };
         found
     }

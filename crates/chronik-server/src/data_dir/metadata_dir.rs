@@ -17,9 +17,10 @@ const WAL_PREFIX: &str = "wal-";
 /// How often a copy is attempted while a running node replaces the log's files.
 const COPY_ATTEMPTS_MAX: usize = 10;
 
-/// Copies the files of the metadata log to the same paths of a disk in memory, so that opening it changes and locks
-/// nothing. The copy of a running node's log looks like the log after a crash.
-pub(crate) fn copy_to_memory(data_dir: &Path) -> io::Result<Arc<dyn Disk>> {
+/// Copies the files of the metadata log to a disk in memory, so that opening it changes and locks nothing. Returns that
+/// disk and its data directory. The copy of a running node's log looks like the log after a crash.
+pub(crate) fn copy_to_memory(data_dir: &Path) -> io::Result<(Arc<dyn Disk>, PathBuf)> {
+    let data_dir = data_dir.canonicalize()?;
     let dir = data_dir.join(METADATA_DIR);
     let list = || -> io::Result<Vec<PathBuf>> {
         // Closing the lock's file would release a lock of this process.
@@ -31,7 +32,7 @@ pub(crate) fn copy_to_memory(data_dir: &Path) -> io::Result<Arc<dyn Disk>> {
         copy.create_dir_all(&dir)?;
         let copied = paths.iter().try_for_each(|path| copy.replace_file(path, &RealDisk.read_file(path)?));
         if list()? == paths {
-            return copied.map(|()| Arc::new(copy) as Arc<dyn Disk>);
+            return copied.map(|()| (Arc::new(copy) as Arc<dyn Disk>, data_dir));
         }
     }
     Err(io::Error::other("its files keep changing; try again"))

@@ -35,6 +35,7 @@ pub(super) fn describe(node: &NodeSources) -> Value {
     json!({
         "cluster_id": image.cluster_id(),
         "controller": quorum.leader.map(NodeId::get),
+        "metadata_age_ms": node.broker.metadata_age_ms(),
         "nodes": nodes,
         "moving_partitions": image.moving_count(),
         "moves": moves,

@@ -89,8 +89,10 @@ fn check_directories(config: &Config, import: &mut Import) -> Result<bool, Box<d
 
 fn check_metadata(config: &mut Config, clock: Clock) -> Result<(), Box<dyn Error>> {
     let directory = Directory::inspect(&config.data_dir);
-    let copy = metadata_dir::copy_to_memory(&config.data_dir)
+    let (copy, data_dir) = metadata_dir::copy_to_memory(&config.data_dir)
         .map_err(|error| format!("cannot read the metadata log in {}: {error}", config.data_dir.display()))?;
+    let given = std::mem::replace(&mut config.data_dir, data_dir);
     let (opened, _) = metadata_log::open(config, &copy, None, clock)?;
+    config.data_dir = given;
     directory_checks::check_metadata(config, directory, &opened.handle, None)
 }
