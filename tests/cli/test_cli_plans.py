@@ -13,6 +13,7 @@ from test_cli_effects import warnings
 from test_cli_nodes import one_node
 
 from cluster import eventually
+from daemon import Chronik
 
 pytestmark = [pytest.mark.suite("cli-admin"), pytest.mark.full, pytest.mark.chronik_only]
 
@@ -41,7 +42,7 @@ def tool(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Too
         "CHRONIK_REMOTE_UPLOAD_INTERVAL_MS": "200",
         "CHRONIK_REMOTE_LOG_MANAGER_TASK_INTERVAL_MS": "200",
     }
-    with one_node(binary, **settings) as (node, tool):
+    with one_node(binary, Chronik, **settings) as (node, tool):
         tool.text("config", "set", "log.retention.ms=7d", "--yes")
         for topic, configs in TOPICS.items():
             tool.text("topic", "create", topic, "-p", "1", *configs)

@@ -143,6 +143,6 @@ def test_status_names_a_node_that_its_peers_cannot_reach(binary: Path, is_enforc
         evidence = "node 3 is degraded: nodes 1 and 2 cannot reach its Kafka port"
         eventually("status names node 3", lambda: evidence in tool.run("status").stdout.decode())
         expect("its standing", tool.json("node", "list")[2]["standing"], "degraded" if is_enforced else "normal")
-        report = tool.text("doctor", "nodes", code=10)
+        report = tool.text("doctor", "nodes", code=10 if is_enforced else 0)
         expect(report, evidence in report and "node 1 cannot reach node 3" in report, True)
         eventually("the leaders", lambda: leaders(tool, "orders") == ({1, 2} if is_enforced else {1, 2, 3}))

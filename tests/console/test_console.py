@@ -542,7 +542,7 @@ def test_pages_show_the_last_known_state_without_a_quorum(console: Console, clus
     for node in cluster.nodes[1:]:
         node.kill()
     with console.page() as page:
-        page.get_by_role("heading", name="1 of 3 nodes").wait_for()
+        page.get_by_role("heading", name="The metadata quorum is lost").wait_for()
         page.get_by_text("until a majority of the voters is online").wait_for()
         console.open(page, "topics")
         page.get_by_role("link", name="payments").wait_for()

@@ -8,7 +8,7 @@ from types import TracebackType
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from consumers import close_consumer
+from consumers import NO_REBOOTSTRAP, close_consumer
 
 from cluster import catch_up, retried
 
@@ -118,6 +118,7 @@ class Scene:
                 "client.id": "search-1",
                 "auto.offset.reset": "earliest",
                 "auto.commit.interval.ms": 1_000,
+                **NO_REBOOTSTRAP,
             }
         )
         consumer.subscribe(["clicks", "orders"])

@@ -79,7 +79,7 @@ pub fn parse_rate(text: &str) -> Result<u64, String> {
     let (bytes, (_, unit, _)) = (parse_size(size)?, split_term(size));
     let is_bare_prefix = unit.len() == 1 && !unit.eq_ignore_ascii_case("b");
     if is_bare_prefix || unit.ends_with('b') && unit != unit.to_ascii_lowercase() {
-        return Err(format!("in a rate, the unit {unit} may mean bits; {SIZE_FORM}"));
+        return Err(format!("in a rate, the unit {unit} may mean bits; write bytes, such as 10MB or 10MiB"));
     }
     Ok(bytes)
 }

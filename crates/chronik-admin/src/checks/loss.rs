@@ -48,12 +48,16 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         );
         let mut found = finding(sentence, &loose, "min.insync.replicas=2");
         // With fewer replicas in sync, that setting stops writes at once, or with the next restart.
-        let mut partitions =
-            loose.iter().filter_map(|name| snapshot.layout.topics.get(*name)).flat_map(|it| &it.partitions);
-        if partitions.any(|it| it.in_sync.len() < REPLICAS_WANTED) {
+        let partitions = || {
+            loose.iter().filter_map(|name| snapshot.layout.topics.get(*name)).flat_map(|it| &it.partitions)
+        };
+        if partitions().any(|it| it.in_sync.len() < REPLICAS_WANTED) {
+            let lacks_replicas = partitions().any(|it| it.replicas.len() < REPLICAS_WANTED);
+            let first =
+                if lacks_replicas { format!("set replicas={REPLICAS_WANTED}, and ") } else { String::new() };
             found.advice = found
                 .advice
-                .map(|it| format!("once each partition has {REPLICAS_WANTED} replicas in sync: {it}"));
+                .map(|it| format!("{first}once each partition has {REPLICAS_WANTED} replicas in sync: {it}"));
         }
         findings.push(found);
     }
@@ -69,9 +73,9 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// The number of replicas that the cluster allows, up to three.
+/// The number of replicas that the cluster allows, up to three. A lower count would outlast a node's downtime.
 fn wanted_replicas(snapshot: &Snapshot) -> usize {
-    snapshot.layout.nodes.len().min(REPLICAS_WANTED)
+    (snapshot.layout.nodes.len() + snapshot.assessment.fenced.len()).min(REPLICAS_WANTED)
 }
 
 /// Reports the internal topics that have fewer replicas than they should.

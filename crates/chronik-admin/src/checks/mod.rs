@@ -132,6 +132,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         data::check_set_aside,
         data::check_stray,
         partitions::check_writable,
+        partitions::check_reachable,
         partitions::check_under_replicated,
         disks::check,
         remote::check,

@@ -34,7 +34,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     for id in snapshot.layout.nodes.iter().map(|node| node.id) {
         findings.extend(problem(snapshot, id).map(|it| Finding::error(CHECK, it).about(Subject::Node(id))));
     }
-    findings.extend(check_paths(snapshot, None));
+    findings.extend(check_paths(snapshot, None, Finding::warning));
     for (id, node) in &snapshot.ranking.nodes {
         if let Some(evidence) = &node.impairment {
             let finding = if node.standing == DEGRADED { Finding::error } else { Finding::warning };
@@ -73,7 +73,11 @@ fn problem(snapshot: &Snapshot, id: i32) -> Option<String> {
 }
 
 /// Reports the running nodes that cannot reach each other, apart from the node `ignored`.
-pub(super) fn check_paths(snapshot: &Snapshot, ignored: Option<i32>) -> Vec<Finding> {
+pub(super) fn check_paths(
+    snapshot: &Snapshot,
+    ignored: Option<i32>,
+    finding: fn(&'static str, String) -> Finding,
+) -> Vec<Finding> {
     let paths =
         snapshot.assessment.broken_paths().filter(|(from, to)| ![Some(*from), Some(*to)].contains(&ignored));
     let paths: Vec<String> = paths.map(|(from, to)| format!("node {from} cannot reach node {to}")).collect();
@@ -81,7 +85,7 @@ pub(super) fn check_paths(snapshot: &Snapshot, ignored: Option<i32>) -> Vec<Find
         return Vec::new();
     }
     let advice = "check the network and the firewalls between the nodes, for their Kafka and Raft ports";
-    vec![Finding::error(CHECK, abbreviated_list(&paths)).advise(advice)]
+    vec![finding(CHECK, abbreviated_list(&paths)).advise(advice)]
 }
 
 /// Appends the time of the node's last metadata fetch to the finding about an offline node, if the quorum leader knows

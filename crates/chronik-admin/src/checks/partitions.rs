@@ -139,6 +139,22 @@ pub(super) fn check_writable(snapshot: &Snapshot) -> Vec<Finding> {
     vec![Finding::error(CHECK, sentence).about(first(&rejecting))]
 }
 
+/// Reports the partitions whose leader waits for an in-sync replica that cannot reach it.
+pub(super) fn check_reachable(snapshot: &Snapshot) -> Vec<Finding> {
+    let broken: Vec<_> = snapshot.assessment.broken_paths().collect();
+    let stalled = partitions(snapshot, |_, partition| {
+        broken.iter().any(|(from, to)| partition.leader == Some(*to) && partition.in_sync.contains(from))
+    });
+    if stalled.is_empty() {
+        return Vec::new();
+    }
+    let sentence = format!(
+        "{}: acks=all may stall, because an in-sync replica cannot reach the leader",
+        abbreviated_list(&stalled)
+    );
+    vec![Finding::error(CHECK, sentence).about(first(&stalled))]
+}
+
 /// Reports under-replicated partitions.
 pub(super) fn check_under_replicated(snapshot: &Snapshot) -> Vec<Finding> {
     let under_replicated =

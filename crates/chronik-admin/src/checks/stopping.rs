@@ -17,7 +17,7 @@ pub fn check_without(snapshot: &Snapshot, node: i32) -> Vec<Finding> {
             partitions::check_online(&then),
             partitions::check_writable(&then),
             check_in_sync_nodes(&then),
-            nodes::check_paths(snapshot, Some(node)),
+            nodes::check_paths(snapshot, Some(node), Finding::error),
             check_known_minimum(snapshot, node).into_iter().collect(),
         ]
         .concat()

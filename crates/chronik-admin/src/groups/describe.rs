@@ -53,7 +53,7 @@ pub(super) fn find_group(client: &Client, id: &str, deadline: Deadline) -> Resul
             Some(Description::Found(group)) => {
                 return Ok(Some(Group { id: id.to_owned(), coordinator: found.node_id, ..*group }));
             }
-            Some(Description::Failed(why)) => failure = Some(format!("it may be a {kind} group: {why}")),
+            Some(Description::Failed(why)) => failure = failure.or(Some(why)),
             Some(Description::NotFound | Description::Unsupported(_)) | None => {}
         }
     }

@@ -104,9 +104,9 @@ pub fn describe_groups(
     deadline: Deadline,
 ) -> Result<Vec<GroupDetail>, AdminError> {
     let listed = list_groups(client, deadline);
-    let unavailable = |object: &str, reason: &String| AdminError::Unavailable {
+    let unavailable = |object: &str, reason: &str| AdminError::Unavailable {
         operation: format!("cannot find {object}"),
-        reason: reason.clone(),
+        reason: format!("{reason}; 'chronik status' shows whether nodes or the quorum are down"),
     };
     if let Some(reason) = listed.missing.first().filter(|_| is_match.is_some()) {
         return Err(unavailable("all matching groups", reason));

@@ -82,6 +82,8 @@ fn node_that_bridges_the_others_is_not_safe_to_stop() {
     report(&mut snapshot, 2, DescribeHealthResponse { unreached_nodes: vec![3], ..healthy() });
     assert_eq!(sentences(&snapshot), ["node 2 cannot reach node 3"]);
     assert_eq!([1, 2, 3].map(|node| Overview::without_node(&snapshot, node).is_well), [false, true, true]);
+    report(&mut snapshot, 2, DescribeHealthResponse { unreached_nodes: vec![1], ..healthy() });
+    assert!(sentences(&snapshot).iter().any(|it| it.starts_with("orders-0: acks=all may stall")));
 }
 
 #[test]
@@ -163,6 +165,6 @@ fn higher_minimum_isr_is_advised_only_if_it_leaves_a_replica_to_spare() {
     let advice = |topic| loss::check(&cluster(&[1, 2, 3], &[topic])).remove(0).advice.unwrap();
     assert_eq!(advice("orders 1 1,2,3/1,2,3"), "chronik topic alter orders min.insync.replicas=2");
     for topic in ["orders 1 1,2,3/1", "orders 1 1,2/1,2"] {
-        assert!(advice(topic).starts_with("once each partition has 3 replicas in sync"), "{topic}");
+        assert!(advice(topic).contains("once each partition has 3 replicas in sync"), "{topic}");
     }
 }
