@@ -120,8 +120,6 @@ pub(crate) struct Partition {
     is_unreadable: AtomicBool,
     /// The start offsets of some recent reads from disk.
     pub(crate) recent_reads: RecentReads,
-    /// The evicted offsets that a read has last found to have only empty batches.
-    pub(crate) empty_offsets: Mutex<std::ops::Range<Offset>>,
     high_watermark: AtomicI64,
     appends: AppendQueue<AppendJob>,
     first_batch_overflow: Overflow,
@@ -170,7 +168,6 @@ impl Partition {
             is_disk_full: AtomicBool::new(false),
             is_unreadable: AtomicBool::new(false),
             recent_reads: RecentReads::default(),
-            empty_offsets: Mutex::new(Offset::ZERO..Offset::ZERO),
             high_watermark: AtomicI64::new(high_watermark.get()),
             appends: AppendQueue::default(),
             replicas: Mutex::default(),

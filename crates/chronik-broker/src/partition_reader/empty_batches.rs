@@ -43,21 +43,8 @@ impl PartitionReader<'_> {
         let log = self.partition.log();
         let is_compacted = log.cleaned_up_to().is_some() || log.config().cleanup_policy.compact;
         let (mut next, mut skipped_bytes) = (request, 0);
-        // The cache may not hold both the empty batches and what follows them, so a repeated read passes them at once.
-        let is_evicted = |offset| (self.start_offset()..log.log_start_offset()).contains(&offset);
-        if is_evicted(request.start_offset) {
-            let empty = self.partition.empty_offsets.lock();
-            if empty.contains(&request.start_offset) && empty.end < request.upper_bound_offset {
-                next.start_offset = empty.end;
-            }
-        }
         loop {
-            let Some(mut records) = self.read(next)? else {
-                if 0 < skipped_bytes && is_evicted(next.start_offset) {
-                    *self.partition.empty_offsets.lock() = request.start_offset..next.start_offset;
-                }
-                return Ok(None);
-            };
+            let Some(mut records) = self.read(next)? else { return Ok(None) };
             let len_bytes = records.read.len_bytes;
             // In other logs, an empty batch stands for lost records, and matters only if the read has no other.
             let may_have_empty = is_compacted || len_bytes.is_multiple_of(BATCH_HEADER_BYTES as u64);
