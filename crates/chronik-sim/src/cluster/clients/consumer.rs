@@ -330,8 +330,13 @@ impl Consumer {
         let first = position.max(context.checkers.first_offset(key));
         let (mut expected, mut count) = (first, 0);
         for (offset, _) in &read.values {
-            // A bit flipped in a base offset, which the checksum does not cover.
-            if *offset != expected && !self.is_compacted && context.checkers.attribute_to_disk(context.now_ms)
+            // The leader leaves out the empty batch of lost offsets. Otherwise a bit has flipped in a base offset, which the
+            // checksum does not cover.
+            let follows_gap = expected < *offset && context.checkers.is_in_gap(key, expected..*offset);
+            if *offset != expected
+                && !self.is_compacted
+                && !follows_gap
+                && context.checkers.attribute_to_disk(context.now_ms)
             {
                 let text = format!("expected offset {expected}, but read {offset}");
                 context.trace.record(format_args!("{} {key}: {text}", context.now_ms));
