@@ -246,6 +246,7 @@ impl Join<'_> {
             State::PreparingRebalance => (RebalanceCause::Rejoined, String::new()),
             // The previous JoinGroup response may have been lost, and the generation is still current.
             State::CompletingRebalance if is_unchanged => {
+                group.check_topics_when_stable(env.now.monotonic);
                 return self.repeat(group, env);
             }
             // A follower may also rejoin because it has noticed a new partition.

@@ -33,15 +33,14 @@ pub(super) struct TopicWatch {
 }
 
 impl Group {
-    /// Reads the subscriptions of a new generation. The topics that are new to the group count as offered. Any member may
-    /// have joined for a partition that the leader has yet to see, so the first check does not wait.
+    /// Reads the subscriptions of a new generation. The topics that are new to the group count as offered.
     pub(super) fn update_subscribed_topics(&mut self, catalog: &SharedCatalog) {
         let before = self.subscribed_topics.take().unwrap_or_default();
         self.subscribed_topics = self.compute_subscribed_topics();
         for (name, offered) in self.subscribed_topics.iter_mut().flatten() {
             *offered = before.get(name).copied().unwrap_or_else(|| catalog.topic(name));
         }
-        self.topic_watch = TopicWatch { version: None, deadline: Some(MonotonicMs(0)) };
+        self.topic_watch = TopicWatch::default();
     }
 
     /// Starts a rebalance if a new partition has stayed unassigned. Call this for each heartbeat in the Stable state.
@@ -64,6 +63,11 @@ impl Group {
                 self.mark_offered(catalog);
             }
         }
+    }
+
+    /// Ends the wait for a member to react, because one has rejoined while the leader assigns.
+    pub(crate) fn check_topics_when_stable(&mut self, now: MonotonicMs) {
+        self.topic_watch.deadline = Some(now);
     }
 
     /// Marks all partitions as offered. Returns the reason to rebalance if a new one is unassigned.

@@ -238,13 +238,3 @@ fn follower_that_rejoins_for_a_new_partition_while_the_leader_assigns_starts_a_r
     pair.sync(ALL);
     assert_eq!(pair.group.heartbeat("g", pair.generation, &pair.ids[0]), ErrorCode::RebalanceInProgress);
 }
-
-#[test]
-fn partition_that_the_leader_of_a_rebalance_has_missed_starts_one_more() {
-    let mut pair = Pair::new("consumer", ALL);
-    pair.group.set_topic("t0", T0, 5);
-    pair.rebalance(ALL);
-    assert_eq!(pair.group.heartbeat("g", pair.generation, &pair.ids[0]), ErrorCode::RebalanceInProgress);
-    pair.rebalance(ALL);
-    assert!(!pair.rebalances_after(GRACE_MS));
-}
