@@ -542,6 +542,8 @@ impl Log {
         let has_new_hole = holes != self.holes();
         *self.holes.lock() = holes;
         if has_new_hole {
+            // It may have batches of the hole, whose transactions the rebuilt indexes do not know.
+            view.ring = None;
             self.await_repair();
         }
         drop(view);
