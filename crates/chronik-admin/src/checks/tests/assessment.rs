@@ -80,10 +80,9 @@ fn in_sync_replica_counts_only_with_fresh_proof() {
 fn node_that_bridges_the_others_is_not_safe_to_stop() {
     let mut snapshot = cluster(&[1, 2, 3], &[ORDERS]);
     report(&mut snapshot, 2, DescribeHealthResponse { unreached_nodes: vec![3], ..healthy() });
-    assert_eq!(sentences(&snapshot), ["node 2 cannot reach node 3"]);
+    let stall = "orders-2: acks=all may stall, because an in-sync replica cannot reach the leader";
+    assert_eq!(sentences(&snapshot), [stall, "node 2 cannot reach node 3"]);
     assert_eq!([1, 2, 3].map(|node| Overview::without_node(&snapshot, node).is_well), [false, true, true]);
-    report(&mut snapshot, 2, DescribeHealthResponse { unreached_nodes: vec![1], ..healthy() });
-    assert!(sentences(&snapshot).iter().any(|it| it.starts_with("orders-0: acks=all may stall")));
 }
 
 #[test]
