@@ -245,10 +245,7 @@ impl Join<'_> {
             // A rebalance is in progress, so this trigger is never used.
             State::PreparingRebalance => (RebalanceCause::Rejoined, String::new()),
             // The previous JoinGroup response may have been lost, and the generation is still current.
-            State::CompletingRebalance if is_unchanged => {
-                group.check_topics_when_stable(env.now.monotonic);
-                return self.repeat(group, env);
-            }
+            State::CompletingRebalance if is_unchanged => return self.repeat(group, env),
             // A follower may also rejoin because it has noticed a new partition.
             State::Stable if is_unchanged && !group.is_leader(member_id) => {
                 let Some(trigger) = group.offer_partitions(&env.config.catalog) else {

@@ -4,7 +4,7 @@
 //! that restarts does not know what has changed meanwhile.
 //!
 //! An assignor may leave partitions unassigned on purpose. So the group remembers the partitions that it has *offered* to its
-//! leader, and rebalances for each other one at most once. That is not stored: a new coordinator offers them again.
+//! leader, and rebalances for each other one at most twice. That is not stored: a new coordinator offers them again.
 
 use std::collections::BTreeSet;
 
@@ -23,13 +23,17 @@ use crate::group::rebalance::Trigger;
 /// The id and partition count of a subscribed topic, as far as it was offered to the leader.
 pub(super) type Offered = Option<(TopicId, i32)>;
 
-/// The checks that heartbeats have made in this generation.
+/// The checks that heartbeats have made.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TopicWatch {
     /// The catalog version of the last check.
     version: Option<u64>,
     /// The end of the time in which members may react to a new partition themselves.
     deadline: Option<MonotonicMs>,
+    /// Whether a rebalance has ended since the last check.
+    follows_rebalance: bool,
+    /// The subscribed topics when a rebalance was last repeated.
+    repeated_for: Vec<Offered>,
 }
 
 impl Group {
@@ -40,7 +44,8 @@ impl Group {
         for (name, offered) in self.subscribed_topics.iter_mut().flatten() {
             *offered = before.get(name).copied().unwrap_or_else(|| catalog.topic(name));
         }
-        self.topic_watch = TopicWatch::default();
+        let repeated_for = std::mem::take(&mut self.topic_watch.repeated_for);
+        self.topic_watch = TopicWatch { follows_rebalance: true, repeated_for, ..TopicWatch::default() };
     }
 
     /// Starts a rebalance if a new partition has stayed unassigned. Call this for each heartbeat in the Stable state.
@@ -56,27 +61,30 @@ impl Group {
             return;
         }
         let version = catalog.version();
-        if self.topic_watch.version.replace(version) != Some(version) {
-            if self.find_new_partition(catalog).is_some() {
-                self.topic_watch.deadline = Some(now.plus_ms(UNASSIGNED_GRACE_MS));
-            } else {
-                self.mark_offered(catalog);
-            }
+        if self.topic_watch.version.replace(version) == Some(version) {
+            return;
         }
-    }
-
-    /// Ends the wait for a member to react, because one has rejoined while the leader assigns.
-    pub(crate) fn check_topics_when_stable(&mut self, now: MonotonicMs) {
-        self.topic_watch.deadline = Some(now);
+        let follows_rebalance = std::mem::take(&mut self.topic_watch.follows_rebalance);
+        let Some(trigger) = self.new_partition_trigger(catalog) else {
+            return self.mark_offered(catalog);
+        };
+        // A member may have joined for a partition that the leader had yet to see. The repeat is no offer, because the
+        // leader's metadata may stay outdated for minutes.
+        let topics: Vec<_> =
+            self.subscribed_topics.iter().flatten().map(|(name, _)| catalog.topic(name)).collect();
+        if follows_rebalance && self.topic_watch.repeated_for != topics {
+            self.topic_watch.repeated_for = topics;
+            self.prepare_rebalance(env, &trigger);
+        } else {
+            self.topic_watch.deadline = Some(now.plus_ms(UNASSIGNED_GRACE_MS));
+        }
     }
 
     /// Marks all partitions as offered. Returns the reason to rebalance if a new one is unassigned.
     pub(crate) fn offer_partitions(&mut self, catalog: &SharedCatalog) -> Option<Trigger> {
-        let reason = self
-            .find_new_partition(catalog)
-            .map(|(topic, index)| format!("no member is assigned {topic}-{index}"));
+        let trigger = self.new_partition_trigger(catalog);
         self.mark_offered(catalog);
-        reason.map(|reason| Trigger::new(RebalanceCause::Other, reason))
+        trigger
     }
 
     /// The reason to rebalance after the static member `before` has restarted as `id`, if there is one. Other metadata, such as
@@ -108,14 +116,15 @@ impl Group {
             .is_some()
     }
 
-    /// An unassigned partition that was not offered.
-    fn find_new_partition(&self, catalog: &SharedCatalog) -> Option<(&str, i32)> {
+    /// The reason to rebalance if a partition that was not offered is unassigned.
+    fn new_partition_trigger(&self, catalog: &SharedCatalog) -> Option<Trigger> {
         let new = self.subscribed_topics.iter().flatten().filter_map(|(name, offered)| {
             let (id, count) = catalog.topic(name)?;
             let first = offered.filter(|(offered_id, _)| *offered_id == id).map_or(0, |(_, count)| count);
             Some((first..count).map(|index| (name.as_str(), index)))
         });
-        self.find_unassigned(new.flatten())
+        let (topic, index) = self.find_unassigned(new.flatten())?;
+        Some(Trigger::new(RebalanceCause::Other, format!("no member is assigned {topic}-{index}")))
     }
 
     /// The first of `partitions` that no member is assigned. `None` if an assignment is unreadable.

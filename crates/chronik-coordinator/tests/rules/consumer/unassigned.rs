@@ -183,7 +183,9 @@ fn coordinator_starts_a_rebalance_if_no_member_notices_a_new_partition() {
     for fails_over in [false, true] {
         let mut pair = Pair::new("consumer", ALL);
         pair.group.set_topic("t0", T0, 5);
-        // The leader's metadata is outdated.
+        // The leader's metadata is outdated, also in the rebalance that follows at once.
+        pair.rebalance(ALL);
+        assert_eq!(pair.group.heartbeat("g", pair.generation, &pair.ids[0]), ErrorCode::RebalanceInProgress);
         pair.rebalance(ALL);
         if fails_over {
             pair.group.fail_over();
