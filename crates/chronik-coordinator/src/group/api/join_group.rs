@@ -248,7 +248,7 @@ impl Join<'_> {
             State::CompletingRebalance if is_unchanged => return self.repeat(group, env),
             // A follower may also rejoin because it has noticed a new partition.
             State::Stable if is_unchanged && !group.is_leader(member_id) => {
-                let Some(trigger) = group.offer_partitions(&env.config.catalog) else {
+                let Some(trigger) = group.check_rejoin(&env.config.catalog) else {
                     return self.repeat(group, env);
                 };
                 (trigger.cause, trigger.reason)

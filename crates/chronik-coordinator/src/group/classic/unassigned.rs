@@ -20,6 +20,9 @@ use crate::group::consumer::embedded::read;
 use crate::group::env::Env;
 use crate::group::rebalance::Trigger;
 
+/// How much later than a member the coordinator may learn of a partition.
+const RECENT_JOIN_MS: u64 = 10_000;
+
 /// The id and partition count of a subscribed topic, as far as it was offered to the leader.
 pub(super) type Offered = Option<(TopicId, i32)>;
 
@@ -30,10 +33,10 @@ pub(super) struct TopicWatch {
     version: Option<u64>,
     /// The end of the time in which members may react to a new partition themselves.
     deadline: Option<MonotonicMs>,
-    /// Whether a rebalance has ended since the last check.
-    follows_rebalance: bool,
-    /// The subscribed topics when a rebalance was last repeated.
-    repeated_for: Vec<Offered>,
+    /// The first heartbeat since a member has joined, or since this coordinator has loaded the group.
+    joined_at: Option<MonotonicMs>,
+    /// The subscribed topics at the last rebalance that was no offer.
+    tried: Vec<Offered>,
 }
 
 impl Group {
@@ -44,19 +47,17 @@ impl Group {
         for (name, offered) in self.subscribed_topics.iter_mut().flatten() {
             *offered = before.get(name).copied().unwrap_or_else(|| catalog.topic(name));
         }
-        let repeated_for = std::mem::take(&mut self.topic_watch.repeated_for);
-        self.topic_watch = TopicWatch { follows_rebalance: true, repeated_for, ..TopicWatch::default() };
+        self.topic_watch =
+            TopicWatch { tried: std::mem::take(&mut self.topic_watch.tried), ..TopicWatch::default() };
     }
 
     /// Starts a rebalance if a new partition has stayed unassigned. Call this for each heartbeat in the Stable state.
     pub(crate) fn watch_topics(&mut self, env: &mut Env<'_>) {
         let (catalog, now) = (&env.config.catalog, env.now.monotonic);
-        if let Some(deadline) = self.topic_watch.deadline {
-            if deadline <= now {
-                self.topic_watch.deadline = None;
-                if let Some(trigger) = self.offer_partitions(catalog) {
-                    self.prepare_rebalance(env, &trigger);
-                }
+        let joined_at = *self.topic_watch.joined_at.get_or_insert(now);
+        if self.topic_watch.deadline.take_if(|deadline| *deadline <= now).is_some() {
+            if let Some(trigger) = self.offer_partitions(catalog) {
+                self.prepare_rebalance(env, &trigger);
             }
             return;
         }
@@ -64,24 +65,30 @@ impl Group {
         if self.topic_watch.version.replace(version) == Some(version) {
             return;
         }
-        let follows_rebalance = std::mem::take(&mut self.topic_watch.follows_rebalance);
         let Some(trigger) = self.new_partition_trigger(catalog) else {
+            self.topic_watch.deadline = None;
             return self.mark_offered(catalog);
         };
-        // A member may have joined for a partition that the leader had yet to see. The repeat is no offer, because the
-        // leader's metadata may stay outdated for minutes.
+        // A member may have joined for this partition before the leader or the coordinator has seen it. This rebalance is no
+        // offer, because the leader's metadata may stay outdated for minutes.
         let topics: Vec<_> =
             self.subscribed_topics.iter().flatten().map(|(name, _)| catalog.topic(name)).collect();
-        if follows_rebalance && self.topic_watch.repeated_for != topics {
-            self.topic_watch.repeated_for = topics;
+        if now.since_ms(joined_at) <= RECENT_JOIN_MS && self.topic_watch.tried != topics {
+            self.topic_watch.tried = topics;
             self.prepare_rebalance(env, &trigger);
         } else {
-            self.topic_watch.deadline = Some(now.plus_ms(UNASSIGNED_GRACE_MS));
+            self.topic_watch.deadline.get_or_insert(now.plus_ms(UNASSIGNED_GRACE_MS));
         }
     }
 
+    /// The reason to rebalance after a member has joined the stable group unchanged, if there is one.
+    pub(crate) fn check_rejoin(&mut self, catalog: &SharedCatalog) -> Option<Trigger> {
+        self.topic_watch.joined_at = None;
+        self.offer_partitions(catalog)
+    }
+
     /// Marks all partitions as offered. Returns the reason to rebalance if a new one is unassigned.
-    pub(crate) fn offer_partitions(&mut self, catalog: &SharedCatalog) -> Option<Trigger> {
+    fn offer_partitions(&mut self, catalog: &SharedCatalog) -> Option<Trigger> {
         let trigger = self.new_partition_trigger(catalog);
         self.mark_offered(catalog);
         trigger
@@ -103,7 +110,7 @@ impl Group {
         } else if self.has_unreleased_partition(&old) {
             "before it released its revoked partitions"
         } else {
-            return self.offer_partitions(catalog);
+            return self.check_rejoin(catalog);
         };
         Some(Trigger::new(RebalanceCause::Subscription, format!("static member {id} restarted {change}")))
     }

@@ -123,6 +123,11 @@ impl Pair {
         assert_eq!(self.group.state("g"), "Stable");
     }
 
+    /// Sends the leader's heartbeat.
+    fn is_rebalancing(&mut self) -> bool {
+        self.group.heartbeat("g", self.generation, &self.ids[0]) == ErrorCode::RebalanceInProgress
+    }
+
     /// Sends heartbeats before and after a pause. Returns whether they start a rebalance.
     fn rebalances_after(&mut self, ms: u64) -> bool {
         assert_eq!(self.group.heartbeat("g", self.generation, &self.ids[0]), ErrorCode::None);
@@ -180,16 +185,30 @@ fn join_starts_a_rebalance_if_a_new_partition_is_unassigned() {
 
 #[test]
 fn coordinator_starts_a_rebalance_if_no_member_notices_a_new_partition() {
-    for fails_over in [false, true] {
+    let mut pair = Pair::new("consumer", ALL);
+    assert!(!pair.rebalances_after(GRACE_MS));
+    pair.group.set_topic("t0", T0, 5);
+    assert!(!pair.rebalances_after(GRACE_MS - 1));
+    assert!(pair.rebalances_after(1));
+}
+
+#[test]
+fn partition_that_a_member_may_have_joined_for_gets_a_rebalance_at_once_and_one_later() {
+    let (grow, fail_over) =
+        (|it: &mut Pair| it.group.set_topic("t0", T0, 5), |it: &mut Pair| it.group.fail_over());
+    // The leader's metadata is outdated in each rebalance, and the coordinator's is at the rejoin.
+    let (rebalance, rejoin) =
+        (|it: &mut Pair| it.rebalance(ALL), |it: &mut Pair| assert!(!it.join(1, false)));
+    let histories: [&[fn(&mut Pair)]; 3] =
+        [&[grow, rebalance], &[grow, rebalance, fail_over], &[rejoin, grow]];
+    for steps in histories {
         let mut pair = Pair::new("consumer", ALL);
-        pair.group.set_topic("t0", T0, 5);
-        // The leader's metadata is outdated, also in the rebalance that follows at once.
-        pair.rebalance(ALL);
-        assert_eq!(pair.group.heartbeat("g", pair.generation, &pair.ids[0]), ErrorCode::RebalanceInProgress);
-        pair.rebalance(ALL);
-        if fails_over {
-            pair.group.fail_over();
+        assert!(!pair.rebalances_after(GRACE_MS));
+        for step in steps {
+            step(&mut pair);
         }
+        assert!(pair.is_rebalancing());
+        pair.rebalance(ALL);
         assert!(!pair.rebalances_after(GRACE_MS - 1));
         assert!(pair.rebalances_after(1));
     }
@@ -198,6 +217,7 @@ fn coordinator_starts_a_rebalance_if_no_member_notices_a_new_partition() {
 #[test]
 fn new_partition_that_the_leader_assigns_causes_no_second_rebalance() {
     let mut pair = Pair::new("consumer", ALL);
+    assert!(!pair.rebalances_after(GRACE_MS));
     pair.group.set_topic("t0", T0, 5);
     assert!(!pair.rebalances_after(GRACE_MS - 1));
     pair.rebalance(&[0, 1, 2, 3, 4]);
@@ -218,6 +238,8 @@ fn partition_that_the_assignor_leaves_out_is_offered_once_by_each_coordinator() 
     pair.rebalance(&[0]);
     assert_quiet(&mut pair);
     pair.group.fail_over();
+    assert!(pair.is_rebalancing());
+    pair.rebalance(&[0]);
     assert!(pair.rebalances_after(GRACE_MS));
     pair.rebalance(&[0]);
     assert_quiet(&mut pair);
@@ -238,5 +260,5 @@ fn follower_that_rejoins_for_a_new_partition_while_the_leader_assigns_starts_a_r
     pair.group.set_topic("t0", T0, 5);
     assert!(!pair.join(1, false));
     pair.sync(ALL);
-    assert_eq!(pair.group.heartbeat("g", pair.generation, &pair.ids[0]), ErrorCode::RebalanceInProgress);
+    assert!(pair.is_rebalancing());
 }
