@@ -47,7 +47,8 @@ impl Recovery<'_> {
         Err(ScanError::Batch { position: found.position, error: BatchError::Inconsistent(reason) })
     }
 
-    /// The leader epoch file gets an epoch before its first batch does, but a power loss can undo that.
+    /// The leader epoch file gets an epoch before its first batch does, and a sync covers both. So if a power loss has undone
+    /// that, the batch was not synced either.
     fn confirms_epoch(&self, header: &BatchHeader, next: Option<BatchHeader>) -> bool {
         let epoch = header.partition_leader_epoch;
         match next {
@@ -56,7 +57,7 @@ impl Recovery<'_> {
                     || self.read_epochs().and_then(|it| it.epoch_for_offset(header.base_offset.get()))
                         == Some(epoch.get())
             }
-            None if self.prior.rebooted || self.prior.has_failed_sync => true,
+            None if self.prior.has_failed_sync => true,
             None => self.read_epochs().and_then(|it| it.latest()).is_none_or(|it| epoch.get() <= it.epoch),
         }
     }

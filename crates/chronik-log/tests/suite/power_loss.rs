@@ -180,6 +180,18 @@ fn a_flipped_base_offset_or_epoch_does_not_make_a_log_newer() {
 }
 
 #[test]
+fn only_a_flipped_epoch_costs_the_last_synced_batch_after_a_reboot() {
+    for (mask, end) in [(0, 1), (0x40, 0)] {
+        let node = Node::new(LogConfig::default());
+        append_values(&node.log(), 1);
+        node.log().sync().unwrap();
+        node.disk.corrupt(&segment(0, "log"), 14, mask).unwrap();
+        let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
+        assert_eq!(node.log().log_end_offset(), Offset(end));
+    }
+}
+
+#[test]
 fn a_corrupt_segment_whose_index_must_be_rebuilt_is_scanned() {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);
