@@ -169,15 +169,12 @@ impl Node {
 impl World {
     /// Whether this node may lose such data now.
     pub(super) fn admits(&mut self, node: usize, scope: Scope) -> bool {
-        if self.is_witness(node) {
+        if self.must_not_crash(node) {
             return false;
         } else if self.admits_power_losses() && scope == Scope::Unsynced {
             return true;
         }
         let others = || self.nodes.iter().filter(|other| position(other.id) != node);
-        if others().flat_map(|it| &it.damages).any(|it| it.is_of_only_copy) {
-            return false;
-        }
         let fits = |key| others().filter(|it| it.is_damaged(key)).count() + 1 < self.min_insync(key);
         match scope {
             Scope::Replica(key) => fits(key),
@@ -188,6 +185,12 @@ impl World {
                         < self.plan.lowest_min_insync()
             }
         }
+    }
+
+    /// Whether a node is a clone's witness, or must stay trusted because another has lost an [only copy](Self::admits_only_copy).
+    pub(super) fn must_not_crash(&self, node: usize) -> bool {
+        let others = self.nodes.iter().filter(|other| position(other.id) != node);
+        self.is_witness(node) || others.flat_map(|it| &it.damages).any(|it| it.is_of_only_copy)
     }
 
     /// Whether any number of nodes may lose unsynced data now. That needs `flush.messages=1`, and exceeds the budget of
@@ -215,8 +218,11 @@ impl World {
     /// records were uncommitted, so their loss is reported, and their offsets stay empty.
     pub(super) fn admits_only_copy(&self, node: usize, key: PartitionKey) -> bool {
         let is_other = |id: &NodeId| position(*id) != node;
-        let is_trusted =
-            |it: &Node| it.damages.is_empty() && it.serving().is_some_and(|it| !it.logs.has_lost_records());
+        let is_trusted = |it: &Node| {
+            it.damages.is_empty()
+                && !it.is_stopping
+                && it.serving().is_some_and(|it| !it.logs.has_lost_records())
+        };
         self.nodes.iter().filter(|it| is_other(&it.id)).all(is_trusted)
             && self.checkers.partition_state(key).is_some_and(|it| {
                 it.isr.iter().chain(&*it.elr).any(|id| is_other(id) && !it.rebooted.contains(id))

@@ -6,7 +6,7 @@ use chronik_controller::balance::{BalanceInput, NodeReports};
 use chronik_history::{Operation, Outcome};
 use chronik_log::Log;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
-use chronik_types::{TopicId, TopicPartition};
+use chronik_types::TopicPartition;
 
 use super::broken_disk;
 use super::checkers::{PartitionKey, Rule};
@@ -379,8 +379,8 @@ impl World {
                 if state.moving.is_some() {
                     return Some(format!("{name} is still being reassigned: {state:?}"));
                 }
-                // Nothing proves that a log which has lost its topic id belonged to a deleted topic (ADR 61).
-                let is_identified = |log: Arc<Log>| !log.is_unclaimed() || log.topic_id() != TopicId::ZERO;
+                // A log of an unknown topic is reported and kept, because nothing proves that this was deleted (ADR 61).
+                let is_identified = |log: Arc<Log>| !log.is_unclaimed() || log.topic_id() == topic.id;
                 let has_log = |node: &&Node| {
                     node.process.as_ref().is_some_and(|it| it.logs.get(&name).is_some_and(is_identified))
                 };

@@ -58,10 +58,14 @@ impl World {
     /// Returns whether the fault took effect immediately. Disk faults that take effect later are counted then.
     fn apply_fault(&mut self, fault: Fault, node: usize) -> bool {
         match fault {
-            Fault::CrashInWrite | Fault::DiskFull if self.is_witness(node) => return false,
+            Fault::Crash | Fault::CrashInWrite | Fault::DiskFull if self.must_not_crash(node) => {
+                return false;
+            }
             Fault::Crash => return self.kill(node),
             Fault::CrashAll => {
-                let killed_count = (0..self.plan.node_count).filter(|node| self.kill(*node)).count();
+                let killed_count = (0..self.plan.node_count)
+                    .filter(|node| !self.must_not_crash(*node) && self.kill(*node))
+                    .count();
                 return killed_count > 0;
             }
             Fault::CrashInWrite => {

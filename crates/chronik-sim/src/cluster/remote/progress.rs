@@ -58,11 +58,13 @@ impl World {
         self.plan.remote.as_ref().is_some_and(|remote| remote.cache_bytes == super::CACHE_BYTES_MIN)
     }
 
-    /// Whether no replica of some partition has reached the end of its uploaded records.
+    /// Whether no replica of some partition has reached the end of its uploaded records. Its uploads may be off by now.
     fn is_adopting(&self) -> bool {
         let Some(image) = self.checkers.newest_image() else { return false };
-        let ends: Vec<_> =
-            self.uploaded_logs(&image).map(|(_, key, log)| (key, log.log_end_offset().get())).collect();
+        let logs = self.nodes.iter().flat_map(|node| &node.process).flat_map(|process| process.logs.logs());
+        let key =
+            |log: &Log| PartitionKey { topic_id: log.topic_id(), index: log.topic_partition().partition };
+        let ends: Vec<_> = logs.map(|log| (key(&log), log.log_end_offset().get())).collect();
         image.remote_heads().any(|(key, head)| {
             let longest = ends.iter().filter(|(of, _)| *of == key).map(|(_, end)| *end).max();
             longest.is_some_and(|end| end < head.end_offset())
