@@ -103,6 +103,8 @@ impl Log {
     fn sync_as(&self, class: Option<SyncClass>, up_to: Offset) -> Result<Offset, LogError> {
         let _sync_lock = self.sync_lock.lock();
         self.check_usable()?;
+        // A failed sync has taken its files off the list, and its directory may not be offline yet.
+        self.dir.check_syncs()?;
         if up_to <= self.recovery_point() {
             return Ok(self.recovery_point());
         }

@@ -172,7 +172,7 @@ fn a_failure_of_any_concurrent_sync_fails_the_request() {
         let log = node.log();
         node.disk.inject(FaultRule::once(operation, name, Fault::Io));
         assert_eq!(success_count(&produce(&node, &[node.log()]), 1), 0);
-        assert!(matches!(log.sync(), Err(LogError::Offline { .. })));
+        assert!(matches!(log.sync(), Err(LogError::Offline { .. } | LogError::Io { .. })));
         assert_eq!(log.recovery_point(), Offset(0));
     }
 }
