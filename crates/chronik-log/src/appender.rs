@@ -271,7 +271,7 @@ impl Log {
             view.segments.push(Segment::new(base_offset, now.wall.get()));
         }
         if let Some(ahead) = ahead {
-            self.retire_segment(writer, now, ahead, 0)?;
+            self.retire_segment(writer, ahead, names::REPLACED, now.monotonic)?;
         }
         if closing.is_some() {
             add(&self.dir.shared.counters.rolled_segment_count, 1);

@@ -282,7 +282,7 @@ impl Log {
             self.set_cleaned_up_to(dirty_from);
         }
         for base_offset in emptied {
-            self.retire_segment(&mut writer, now, base_offset, 0)?;
+            self.retire_segment(&mut writer, base_offset, names::REPLACED, now.monotonic)?;
         }
         Ok(true)
     }

@@ -23,8 +23,8 @@ pub(crate) const CLEANED: &str = ".cleaned";
 pub(crate) const SWAP: &str = ".swap";
 /// The suffix of a temporary file that will replace another file.
 pub(crate) const TMP: &str = ".tmp";
-/// The suffix of a file that a cleaned segment has replaced under the same name. It awaits removal, and every restart
-/// removes it.
+/// The suffix of a file that awaits removal, and whose name a cleaned or a new segment may have by then. Unlike
+/// [`DELETED`], it does not tell a recovery that a missing segment was deleted on purpose. Every restart removes it.
 pub(crate) const REPLACED: &str = ".replaced.tmp";
 /// The start offsets of a partition's leader epochs.
 pub(crate) const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";

@@ -9,7 +9,7 @@ use crate::dir::LogDir;
 use crate::log::Log;
 use crate::segment::Segment;
 use crate::stats::add;
-use crate::{LogConfig, LogError};
+use crate::{LogConfig, LogError, names};
 
 /// The maximum number of logs for which one run logs its deletions or warnings. A run may affect thousands.
 const LINES_MAX: usize = 256;
@@ -184,7 +184,12 @@ impl Log {
         self.mark_changed();
         let mut deleted = Deleted::default();
         for segment in removed {
-            self.retire_segment(&mut writer, now, segment.base_offset, delay_ms)?;
+            self.retire_segment(
+                &mut writer,
+                segment.base_offset,
+                names::DELETED,
+                now.monotonic.plus_ms(delay_ms),
+            )?;
             self.dir.shared.files.remove_segment(self.view.lock().file_generation, segment.base_offset);
             self.size_bytes.fetch_sub(segment.size_bytes, Ordering::Relaxed);
             add(&self.dir.shared.counters.deleted_segment_count, 1);

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_disk::{DiskFile, OpenMode, is_disk_full};
 use chronik_protocol::records::BatchError;
-use chronik_types::{Now, Offset, invariant};
+use chronik_types::{MonotonicMs, Now, Offset, invariant};
 
 use crate::changes::Visitor;
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry};
@@ -102,10 +102,10 @@ impl Log {
             removed_segments
         };
         writer.active_file = self.dir.shared.active_files.keep(&file);
-        let delay_ms = self.config().file_delete_delay_ms;
+        let due = now.monotonic.plus_ms(self.config().file_delete_delay_ms);
         // The last one goes first, so that a crash leaves no gap that recovery would take for a loss.
         for segment in removed_segments.iter().rev() {
-            self.retire_segment(&mut writer, now, segment.base_offset, delay_ms)?;
+            self.retire_segment(&mut writer, segment.base_offset, names::REPLACED, due)?;
         }
         let later = writer.snapshots.iter().copied().filter(|snapshot| end_offset < *snapshot).collect();
         let removed_snapshots = self.remove_snapshots(&mut writer, &later)?;
@@ -165,7 +165,7 @@ impl Log {
         self.size_bytes.store(0, Ordering::Relaxed);
         self.recovery_point.store(offset, Ordering::Release);
         for segment in &removed_segments {
-            self.retire_segment(writer, now, segment.base_offset, 0)?;
+            self.retire_segment(writer, segment.base_offset, names::REPLACED, now.monotonic)?;
         }
         let snapshots = writer.snapshots.clone();
         if self.remove_snapshots(writer, &snapshots)? || !removed_segments.is_empty() {
@@ -223,23 +223,22 @@ impl Log {
         Ok(())
     }
 
-    /// Renames a segment's files to `.deleted` and schedules their removal after `delay_ms`.
+    /// Appends a suffix to the names of a segment's files, and schedules their removal.
     pub(crate) fn retire_segment(
         &self,
         writer: &mut Writer,
-        now: Now,
         base_offset: i64,
-        delay_ms: u64,
+        suffix: &str,
+        due: MonotonicMs,
     ) -> Result<(), LogError> {
         writer.unsynced.remove(&base_offset);
         writer.dir_unsynced = true;
         writer.snapshots.remove(&base_offset);
-        let due = now.monotonic.plus_ms(delay_ms);
         // Rename the data file last: as long as it exists, recovery can rebuild the other files.
         let extensions = [names::SNAPSHOT, names::TXN_INDEX, names::TIME_INDEX, names::INDEX, names::LOG];
         for extension in extensions {
             let path = self.file_path(base_offset, extension);
-            let retired = self.file_path(base_offset, &format!("{extension}{}", names::DELETED));
+            let retired = self.file_path(base_offset, &format!("{extension}{suffix}"));
             match self.dir.disk.rename(&path, &retired) {
                 Ok(()) => self.dir.removals.push_file(due, retired),
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}

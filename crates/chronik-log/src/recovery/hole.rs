@@ -211,8 +211,8 @@ impl Recovery<'_> {
     /// Returns the base offsets of expected segments that are missing although later ones exist.
     ///
     /// Segments deleted from the start of the log do not count. If a full disk prevented the journal entry, their
-    /// `.deleted` files show the deletion. A `.deleted` file after an existing segment comes from a truncation instead,
-    /// after which a new segment may have started at the same offset.
+    /// `.deleted` files show the deletion. A `.deleted` file after an existing segment comes from a truncation by an earlier
+    /// release instead, after which a new segment may have started at the same offset.
     fn missing_segments(&self, segments: &[Segment]) -> Vec<i64> {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Vec::new() };
         let start = self.known_start();

@@ -432,6 +432,16 @@ fn segments_deleted_on_a_full_disk_are_never_reported_as_lost() {
     }
 }
 
+#[test]
+fn files_of_a_truncation_do_not_explain_the_loss_of_a_new_first_segment() {
+    let node = cleaned();
+    node.log().truncate_fully_and_start_at(now_at(10_000), Offset::ZERO).unwrap();
+    append_keys(&node.log(), true);
+    run_cleaner(&node);
+    node.disk.remove_file(&segment(0, "log")).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset::ZERO));
+}
+
 /// A node with a compacted log of several segments that has been cleaned. The replaced files await removal.
 fn cleaned() -> Node {
     cleaned_after(true, false)

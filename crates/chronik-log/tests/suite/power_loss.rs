@@ -286,7 +286,7 @@ fn a_truncated_segments_files_do_not_hide_the_loss_of_its_successor() {
     write(&node, 6);
     node.log().sync().unwrap();
     node.manager.maintain(now_at(10_000));
-    let waits = |entry: &chronik_disk::DirEntry| entry.name.ends_with(".deleted");
+    let waits = |entry: &chronik_disk::DirEntry| entry.name.ends_with(".replaced.tmp");
     assert!(node.disk.read_dir(&partition_dir()).unwrap().iter().any(waits));
     node.disk.remove_file(&segment(bases[2], "log")).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
