@@ -1,31 +1,41 @@
 //! Decodes payloads to typed values.
 
+use crate::json::Json;
 use crate::json_schema::typed as json;
 use crate::schema::Parsed;
 use crate::value::Builder;
 use crate::{Budget, Decoded, Format, Frame, PayloadError, Schema, SchemaError, Typed, Typing};
 
 /// A payload with its schema.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Payload<'s, 'p> {
     schema: &'s Schema,
     root: usize,
     bytes: &'p [u8],
+    /// Plain JSON with an Avro or Protobuf schema.
+    plain: Option<Json>,
 }
 
 impl<'s, 'p> Payload<'s, 'p> {
     /// The payload of a record that names this schema.
     pub fn framed(schema: &'s Schema, frame: &Frame<'p>) -> Result<Self, PayloadError> {
         let Parsed::Protobuf(protobuf) = &schema.0 else {
-            return Ok(Self { schema, root: 0, bytes: frame.payload() });
+            return Ok(Self { schema, root: 0, bytes: frame.payload(), plain: None });
         };
         let (indexes, bytes) = frame.message()?;
-        Ok(Self { schema, root: protobuf.root(&indexes, bytes)?, bytes })
+        Ok(Self { schema, root: protobuf.root(&indexes, bytes)?, bytes, plain: None })
     }
 
-    /// JSON text without a schema id, if this is a JSON Schema.
-    pub fn plain(schema: &'s Schema, bytes: &'p [u8]) -> Option<Self> {
-        (schema.format() == Format::Json).then_some(Self { schema, root: 0, bytes })
+    /// JSON text without a schema id.
+    pub fn plain(schema: &'s Schema, bytes: &'p [u8]) -> Result<Self, PayloadError> {
+        if schema.format() == Format::Json {
+            return Ok(Self { schema, root: 0, bytes, plain: None });
+        }
+        let text = str::from_utf8(bytes).map_err(|cause| cause.to_string());
+        let mut json =
+            text.and_then(Json::parse).map_err(|it| PayloadError(format!("it is not JSON: {it}")))?;
+        let root = if let Parsed::Protobuf(it) = &schema.0 { it.plain_root(&mut json)? } else { 0 };
+        Ok(Self { schema, root, bytes, plain: Some(json) })
     }
 
     /// Distinguishes the messages of a Protobuf schema. Payloads with the same schema and root have the same shape.
@@ -46,10 +56,15 @@ impl<'s, 'p> Payload<'s, 'p> {
     /// fails only if the payload is malformed, is of another kind than its root, or exceeds a limit.
     pub fn decode(&self, typed: &Typed) -> Result<Decoded<'p>, PayloadError> {
         let (budget, mut out) = (&mut Budget::for_payload(self.bytes.len()), Builder::default());
-        let value = match &self.schema.0 {
-            Parsed::Avro(schema) => schema.value(typed.part(), self.bytes, budget, &mut out),
-            Parsed::Json(_) => json::value(typed.part(), json::text(self.bytes)?, &mut out),
-            Parsed::Protobuf(schema) => schema.value(self.root, typed.part(), self.bytes, budget, &mut out),
+        let part = typed.part();
+        let value = match (&self.schema.0, &self.plain) {
+            (Parsed::Avro(schema), None) => schema.value(part, self.bytes, budget, &mut out),
+            (Parsed::Avro(schema), Some(json)) => schema.plain_value(part, json, &mut out),
+            (Parsed::Json(_), _) => json::value(part, json::text(self.bytes)?, &mut out),
+            (Parsed::Protobuf(schema), None) => schema.value(self.root, part, self.bytes, budget, &mut out),
+            (Parsed::Protobuf(schema), Some(json)) => {
+                schema.plain_value(self.root, part, json, budget, &mut out)
+            }
         };
         value.map(|value| out.finish(value))
     }

@@ -28,26 +28,38 @@ const DEFAULT_STEPS: u64 = 500;
 const LABELS_MAX: usize = 10;
 
 pub(super) fn encode(schema: &AvroSchema, value: &Json) -> Result<Vec<u8>, PayloadError> {
+    let root = &schema.types[schema.root];
+    if matches!(root.kind, Kind::Bytes) {
+        // Confluent's serializers omit the length.
+        return bytes(root, value, Form::Readable).map_err(Failure::into_error);
+    }
+    part(&schema.types, schema.root, value, false, &mut budget(schema, value))
+}
+
+/// The steps for encoding a value.
+pub(super) fn budget(schema: &AvroSchema, value: &Json) -> Budget {
     let weight = total_weight(value);
     let width = schema.types.iter().map(part_count).max().unwrap_or(0) as u64;
     let part_steps = (STEPS_PER_PART * width).saturating_mul(weight).min(PART_STEPS_MAX);
-    let mut budget = Budget::new(BASE_STEPS + STEPS_PER_VALUE * weight + part_steps);
-    let mut encoder = Encoder::new(&schema.types, &mut budget);
-    let root = &schema.types[schema.root];
-    let result = if matches!(root.kind, Kind::Bytes) {
-        // Confluent's serializers omit the length.
-        bytes(root, value, Form::Readable)
-    } else {
-        encoder.value(schema.root, value, Form::Readable, 0).map(|()| encoder.out)
-    };
-    result.map_err(|failure| PayloadError(failure.path.message(failure.cause)))
+    Budget::new(BASE_STEPS + STEPS_PER_VALUE * weight + part_steps)
+}
+
+/// Encodes a value of one of a schema's types.
+pub(super) fn part(
+    types: &Types,
+    id: TypeId,
+    value: &Json,
+    is_default: bool,
+    budget: &mut Budget,
+) -> Result<Vec<u8>, PayloadError> {
+    let mut encoder = Encoder::new(types, budget);
+    let form = if is_default { Form::Default } else { Form::Readable };
+    encoder.value(id, value, form, 0).map(|()| encoder.out).map_err(Failure::into_error)
 }
 
 /// Encodes the default of a field, unless it is invalid or large.
 pub(super) fn default(types: &Types, id: TypeId, value: &Json) -> Option<Vec<u8>> {
-    let mut budget = Budget::new(DEFAULT_STEPS);
-    let mut encoder = Encoder::new(types, &mut budget);
-    encoder.value(id, value, Form::Default, 0).ok().map(|()| encoder.out)
+    part(types, id, value, true, &mut Budget::new(DEFAULT_STEPS)).ok()
 }
 
 /// Whether the encoder needs the name of a union's branch to choose it for a value that the decoder has printed.
@@ -152,6 +164,10 @@ struct Failure {
 impl Failure {
     fn new(severity: Severity, cause: String) -> Self {
         Self { severity, path: Path::default(), cause }
+    }
+
+    fn into_error(self) -> PayloadError {
+        PayloadError(self.path.message(self.cause))
     }
 
     fn within(mut self, prepend: impl FnOnce(&mut Path)) -> Self {

@@ -10,6 +10,7 @@ pub(crate) mod logical;
 mod model;
 mod output;
 mod parse;
+mod plain;
 mod print;
 mod scalars;
 #[cfg(test)]

@@ -37,7 +37,7 @@ impl AvroSchema {
     }
 }
 
-fn value<'p>(
+pub(super) fn value<'p>(
     types: &Types,
     id: TypeId,
     part: Part<'_>,
@@ -62,7 +62,7 @@ fn parts(of: &Type) -> Vec<TypeId> {
     }
 }
 
-fn without_null(types: &Types, branches: &[TypeId]) -> impl Iterator<Item = TypeId> {
+pub(super) fn without_null(types: &Types, branches: &[TypeId]) -> impl Iterator<Item = TypeId> {
     branches.iter().copied().filter(|branch| !matches!(types[*branch].kind, Kind::Null))
 }
 

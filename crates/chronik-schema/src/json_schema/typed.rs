@@ -282,7 +282,7 @@ struct Scaled<'p> {
 }
 
 /// Converts the text of one JSON value.
-fn scalar(Leaf(kind, encoding): Leaf, text: &str) -> Fit<'_> {
+pub(crate) fn scalar(Leaf(kind, encoding): Leaf, text: &str) -> Fit<'_> {
     match (kind, encoding) {
         _ if text == "null" => Ok(Value::Null),
         (_, Encoding::Count { unit, has_infinity }) => {
@@ -359,11 +359,13 @@ fn base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(&*unquote(text)?).ok()
 }
 
+#[inline]
 fn unquote(text: &str) -> Option<Cow<'_, str>> {
-    let inner = text.strip_prefix('"')?.strip_suffix('"')?;
-    if inner.as_bytes().contains(&b'\\') {
+    // This crate is optimized for size, so `strip_prefix` would call `memcmp` for each name and string.
+    let [b'"', inner @ .., b'"'] = text.as_bytes() else { return None };
+    if memchr::memchr(b'\\', inner).is_some() {
         serde_json::from_str(text).ok().map(Cow::Owned)
     } else {
-        Some(inner.into())
+        text.get(1..=inner.len()).map(Cow::Borrowed)
     }
 }

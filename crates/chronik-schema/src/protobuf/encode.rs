@@ -87,13 +87,13 @@ pub(super) fn listed<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> St
     names.take(LISTED_NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ") + rest
 }
 
-struct Encoder<'a> {
-    types: &'a Types,
-    depth: usize,
+pub(super) struct Encoder<'a> {
+    pub(super) types: &'a Types,
+    pub(super) depth: usize,
 }
 
 impl Encoder<'_> {
-    fn fields<'j>(
+    pub(super) fn fields<'j>(
         &self,
         message: &MessageType,
         members: impl IntoIterator<Item = (&'j str, &'j Json)>,
@@ -175,7 +175,12 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn value(&self, field: &FieldType, json: &Json, put: impl FnOnce(Raw<'_>)) -> Result<(), Mismatch> {
+    pub(super) fn value(
+        &self,
+        field: &FieldType,
+        json: &Json,
+        put: impl FnOnce(Raw<'_>),
+    ) -> Result<(), Mismatch> {
         if let Some(message) = self.types.message_of(field) {
             put(field.wrap(&encode(self.types, message, json, self.depth)?));
         } else if wire::is_numeric(field.kind) {

@@ -17,6 +17,7 @@ mod link;
 mod mistakes;
 pub(crate) mod naming;
 mod options;
+mod plain;
 mod print;
 mod read;
 mod scalars;

@@ -145,36 +145,34 @@ fn scalar(field: &FieldType) -> Scalar {
     }
 }
 
-fn parts_of<'a, 'p>(fields: &'a [(&FieldType, Vec<Raw<'p>>)], field: &FieldType) -> &'a [Raw<'p>] {
+pub(super) fn parts_of<'a, 'p>(fields: &'a [(&FieldType, Vec<Raw<'p>>)], field: &FieldType) -> &'a [Raw<'p>] {
     fields.binary_search_by_key(&field.number, |(field, _)| field.number).map_or(&[], |at| &fields[at].1)
 }
 
 /// The nanoseconds since the epoch of a `Date`, or since midnight of a `TimeOfDay`.
 fn civil_nanos(units: &[i32]) -> Option<i128> {
     let narrow = |unit: i32| i8::try_from(unit).ok();
-    let time = match *units {
-        [year, month, day] => Date::new(year.try_into().ok()?, narrow(month)?, narrow(day)?).ok()?.into(),
-        [hour, minute, second, nanos] => EPOCH
-            .with()
-            .hour(narrow(hour)?)
-            .minute(narrow(minute)?)
-            .second(narrow(second)?)
-            .subsec_nanosecond(nanos)
-            .build()
-            .ok()?,
-        _ => return None,
-    };
-    Some(EPOCH.duration_until(time).as_nanos())
+    match *units {
+        [year, month, day] => {
+            let date = Date::new(year.try_into().ok()?, narrow(month)?, narrow(day)?).ok()?;
+            Some(EPOCH.duration_until(date.into()).as_nanos())
+        }
+        // Google allows a closing time of 24:00:00, and leap seconds.
+        [hour @ 0..=24, minute @ 0..60, second @ 0..=60, nanos @ 0..1_000_000_000] => {
+            Some(i128::from((hour * 60 + minute) * 60 + second) * 1_000_000_000 + i128::from(nanos))
+        }
+        _ => None,
+    }
 }
 
-struct Decoder<'a> {
-    types: &'a Types,
-    budget: &'a mut Budget,
-    out: &'a mut Builder,
+pub(super) struct Decoder<'a> {
+    pub(super) types: &'a Types,
+    pub(super) budget: &'a mut Budget,
+    pub(super) out: &'a mut Builder,
 }
 
 impl<'p> Decoder<'_> {
-    fn message(
+    pub(super) fn message(
         &mut self,
         message: &MessageType,
         part: Part<'_>,
@@ -242,7 +240,12 @@ impl<'p> Decoder<'_> {
         })
     }
 
-    fn field(&mut self, field: &FieldType, part: Part<'_>, parts: &[Raw<'p>]) -> Result<Value<'p>, Mismatch> {
+    pub(super) fn field(
+        &mut self,
+        field: &FieldType,
+        part: Part<'_>,
+        parts: &[Raw<'p>],
+    ) -> Result<Value<'p>, Mismatch> {
         if let (Shape::Map(_, shape), Some(entry), Some([key, value])) =
             (part.shape, self.types.message_of(field), self.types.map_of(field))
         {
@@ -283,7 +286,7 @@ impl<'p> Decoder<'_> {
         Ok(value)
     }
 
-    fn single(
+    pub(super) fn single(
         &mut self,
         field: &FieldType,
         part: Part<'_>,

@@ -36,9 +36,8 @@ const fn expected_decimal(scalar: Scalar) -> &'static str {
 /// Nanoseconds since the epoch, if the value has them, as a time of this type. It is rounded down to microseconds.
 pub(crate) fn time(scalar: Scalar, nanos: Option<i128>) -> Fit<'static> {
     const DAY_US: i64 = 86_400_000_000;
-    let range = if scalar == Scalar::Time { 0..DAY_US } else { TIMESTAMPS_US };
     let micros = nanos.and_then(|nanos| i64::try_from(nanos.div_euclid(1_000)).ok());
-    let micros = micros.filter(|micros| range.contains(micros));
+    let micros = micros.filter(|micros| scalar == Scalar::Time || TIMESTAMPS_US.contains(micros));
     let value = if scalar == Scalar::Date {
         micros.and_then(|micros| (micros / DAY_US).try_into().ok()).map(Value::Int)
     } else {

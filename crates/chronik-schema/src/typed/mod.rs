@@ -4,6 +4,7 @@ pub(crate) mod connect;
 pub(crate) mod convert;
 pub(crate) mod envelope;
 pub(crate) mod faults;
+pub(crate) mod plain;
 #[cfg(test)]
 pub(crate) mod tests;
 
