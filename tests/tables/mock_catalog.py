@@ -55,6 +55,8 @@ class Catalog(ThreadingHTTPServer):
         self.ca, self.secret, self.token = certificates / "ca.pem", SECRET, "t0ken"
         # The status with which it refuses `overwrite`, or 200 if it silently keeps the entry.
         self.overwrite_status: int | None = None
+        # The URL that its configuration under `/branch` names, as Nessie's does.
+        self.moved_url = f"https://127.0.0.1:{self.server_port}/api/"
         self.namespaces: list[list[str]] = []
         # The entries, as a load returns them.
         self.tables: dict[str, dict[str, Any]] = {}
@@ -70,7 +72,7 @@ class Catalog(ThreadingHTTPServer):
 
     def respond(self, method: str, path: str, authorization: str | None, body: str) -> Response:
         """Return the status and the JSON for a request."""
-        if path == "/api/v1/oauth/tokens":
+        if path in {"/api/v1/oauth/tokens", "/api/branch/v1/oauth/tokens"}:
             form = {"grant_type": "client_credentials", "client_id": "id", "client_secret": self.secret, "scope": "all"}
             if dict(parse_qsl(body)) != form:
                 return 401, {"error": "invalid_client", "error_description": f"{SECRET}\nin {body}"}
@@ -79,6 +81,8 @@ class Catalog(ThreadingHTTPServer):
             return error(401, f"{authorization} is revoked")
         if path == "/api/v1/config?warehouse=a%26b":
             return 200, {"defaults": {"prefix": "unused"}, "overrides": {"prefix": "main/lake"}}
+        if path == "/api/branch/v1/config?warehouse=a%26b":
+            return 200, {"defaults": {"prefix": "main/lake"}, "overrides": {"uri": self.moved_url}}
         if path == NAMESPACES:
             self.namespaces.append(levels := json.loads(body)["namespace"])
             return (200, {"namespace": levels}) if self.namespaces.count(levels) == 1 else error(409, "it exists")

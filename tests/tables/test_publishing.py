@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import select
+import socket
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -43,9 +45,9 @@ def reference(mock: Catalog) -> Catalog:
     return mock
 
 
-def start_publishing(site: TableSite, mock: Catalog) -> TableSite:
+def start_publishing(site: TableSite, mock: Catalog, path: str = "api/") -> TableSite:
     """Start a node that publishes to the mock."""
-    configs = {"url": f"https://127.0.0.1:{mock.server_port}/api/", "credential": f"id:{SECRET}", "scope": "all"}
+    configs = {"url": f"https://127.0.0.1:{mock.server_port}/{path}", "credential": f"id:{SECRET}", "scope": "all"}
     configs |= {"namespace": "raw data.kafka", "warehouse": "a&b", "ca": str(mock.ca)}
     site.node(1).settings |= settings_of({f"iceberg.catalog.{name}": it for name, it in configs.items()})
     return site.start()
@@ -78,6 +80,17 @@ def test_each_kind_of_change_is_published(publishing: TableSite, catalog: Catalo
     else:
         # It has written a file for each commit, and has deleted some.
         assert len(catalog.changed_files[name]) > catalog.requests[name, "commit"]
+
+
+def test_url_in_the_configuration_is_followed_but_gets_no_token_on_another_port(
+    new_site: Callable[..., TableSite], mock: Catalog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other, monkeypatch.context() as patch:
+        patch.setattr(mock, "moved_url", f"https://127.0.0.1:{other.getsockname()[1]}/api/")
+        table = commit(start_publishing(new_site(), mock, "api/branch").new_table())
+        await_error(table, f"names {mock.moved_url} as the catalog's URL, but the token is sent only")
+        assert select.select([other], [], [], 0)[0] == []
+    await_published(mock.load, table)
 
 
 def test_entry_of_a_deleted_file_is_replaced(publishing: TableSite, catalog: Catalog) -> None:

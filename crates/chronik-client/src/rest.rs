@@ -63,6 +63,14 @@ impl RestServer {
         &self.url
     }
 
+    /// Whether another URL has the same scheme, host and port, so that it may get the same credentials.
+    pub fn has_origin_of(&self, url: &str) -> bool {
+        parse(url).is_some_and(|(uri, Address { host, port })| {
+            (is_https(&uri), port) == (self.tls.is_some(), self.address.port)
+                && host.eq_ignore_ascii_case(&self.address.host)
+        })
+    }
+
     /// Sends a request, and returns the status and the body. `target` is the percent-encoded path and query.
     pub fn send(
         &self,

@@ -73,25 +73,42 @@ impl Session {
             authorization = Some(format!("Bearer {token}").as_str().into());
             seconds = seconds.min(reply.body["expires_in"].as_u64().unwrap_or(u64::MAX) / 2);
         }
-        let tls = |names: &[&str]| roots(settings).filter(|_| names.contains(&"ssl.truststore.location"));
         let mut session = Self {
-            server: RestServer::new(url, &tls, authorization).map_err(|error| error.to_string())?,
+            server: server(url, settings, authorization.clone())?,
             secrets,
             expiry: Deadline::after(Duration::from_secs(seconds)),
             namespaces: String::new(),
             namespace: String::new(),
         };
-        session.configure(settings, deadline)?;
+        session.configure(settings, authorization, deadline)?;
         Ok(session)
     }
 
-    fn configure(&mut self, settings: &Settings, deadline: Deadline) -> Result<(), String> {
+    fn configure(
+        &mut self,
+        settings: &Settings,
+        authorization: Option<Secret>,
+        deadline: Deadline,
+    ) -> Result<(), String> {
         let query =
             settings.iceberg_catalog_warehouse.as_ref().map(|it| format!("?warehouse={}", encoded(it)));
         let reply = self.send(&format!("/v1/config{}", query.unwrap_or_default()), None, deadline)?;
         if !reply.is_success() || !reply.body.is_object() {
             let remedy = "check iceberg.catalog.url, which ends before /v1, and iceberg.catalog.warehouse";
             return Err(self.failure("v1/config", &reply, remedy));
+        }
+        if let Some(url) = reply.text("/overrides/uri") {
+            let failed = |cause: &str| {
+                format!("v1/config names {} as the catalog's URL, but {cause}", self.quote(url))
+            };
+            let moved = server(url, settings, authorization.clone()).map_err(|cause| failed(&cause))?;
+            if authorization.is_some() && !self.server.has_origin_of(url) {
+                return Err(failed(
+                    "the token is sent only to the scheme, host and port of iceberg.catalog.url; use those of that URL in the \
+                     setting, or correct the catalog's base URL",
+                ));
+            }
+            self.server = moved;
         }
         let property = |name: &str| {
             ["overrides", "defaults"].into_iter().find_map(|it| reply.text(&format!("/{it}/{name}")))
@@ -140,6 +157,11 @@ impl Session {
         let remedy = if is_denied { "check iceberg.catalog.credential and its privileges" } else { remedy };
         format!("{operation} returned {}; {remedy}", reply.describe(&self.secrets))
     }
+}
+
+fn server(url: &str, settings: &Settings, authorization: Option<Secret>) -> Result<RestServer, String> {
+    let tls = |names: &[&str]| roots(settings).filter(|_| names.contains(&"ssl.truststore.location"));
+    RestServer::new(url, &tls, authorization).map_err(|error| error.to_string())
 }
 
 fn request_token(
