@@ -63,6 +63,12 @@ def read_pyiceberg(source: Fields, scan: Fields | None) -> list[Any]:
     return selected.select(*scan["columns"] or ["*"]).to_arrow().to_pylist(maps_as_pydicts="strict")
 
 
+def read_appended(source: Fields, after: int) -> list[Any]:
+    table = RestCatalog("c", **source["properties"]).load_table((source["namespace"], source["name"]))
+    require_endpoint(source, table.location())
+    return table.incremental_append_scan(from_snapshot_id_exclusive=after).to_arrow().to_pylist()
+
+
 @functools.cache
 def database(endpoint: str | None, region: str, key: str, secret: str) -> Any:
     """Return a database with the installed extensions, which downloads no others."""
@@ -133,6 +139,7 @@ def read_avro(data: bytes) -> tuple[dict[str, str], list[Any]]:
 def main() -> None:
     functions: dict[str, Callable[..., Any]] = {"pyiceberg": read_pyiceberg, "duckdb": read_duckdb, "sql": sql}
     functions |= {"encode_avro": encode_avro, "decode_avro": decode_avro, "read_avro": read_avro}
+    functions["appended"] = read_appended
     while True:
         try:
             name, arguments = pickle.load(sys.stdin.buffer)

@@ -170,6 +170,11 @@ class Readers:
         rows = self._open(reader, source, scan=scan)
         return sorted(rows, key=lambda row: (row.get("kafka_partition", 0), row.get("kafka_offset", 0)))
 
+    def appended(self, source: Source, after: int) -> list[Row]:
+        """Return the rows of PyIceberg's incremental read after a snapshot, by partition and offset."""
+        rows = self._open("appended", source, after=after)
+        return sorted(rows, key=lambda row: (row["kafka_partition"], row["kafka_offset"]))
+
     def tables(self, reader: str, source: Source) -> list[str]:
         """Return the names of a catalog's tables in all namespaces, as `NAMESPACE.TABLE`."""
         return sorted(self._open(reader, source, scan=None))

@@ -58,6 +58,15 @@ def latest(rows: Sequence[Row]) -> list[Row]:
     return [row for row in rows if last[row["kafka_partition"], row["kafka_key"]] is row and not row["kafka_tombstone"]]
 
 
+def present(rows: Sequence[Row]) -> list[Row]:
+    """Return rows without their nulls, and without the columns that every record fills."""
+    kept = {"kafka_error", "kafka_extra"}
+    return [
+        {name: it for name, it in row.items() if it is not None and (name in kept or not name.startswith("kafka_"))}
+        for row in rows
+    ]
+
+
 def as_text(rows: Sequence[Row]) -> list[Row]:
     """Convert rows of the mode `bytes` to the mode `text`."""
     values = [None if row["kafka_tombstone"] else row["kafka_value"].decode() for row in rows]
@@ -186,6 +195,23 @@ class Table(RemoteTopic):
         """Return the current snapshot."""
         metadata = self.metadata()
         return next(it for it in metadata["snapshots"] if it["snapshot-id"] == metadata["current-snapshot-id"])
+
+    def columns(self) -> dict[str, Any]:
+        """Return the types of the current schema's columns, without Kafka's."""
+        metadata = self.metadata()
+        (fields,) = (it["fields"] for it in metadata["schemas"] if it["schema-id"] == metadata["current-schema-id"])
+        return {it["name"]: it["type"] for it in fields if not it["name"].startswith("kafka_")}
+
+    def warnings(self) -> str:
+        """Return what `chronik doctor` says about this table's current version."""
+        version = self.version()
+
+        def describe() -> None:
+            assert version <= self.site.run("table", "describe", self.name)["version"]
+
+        until_reported(describe)
+        findings = json.loads(self.site.chronik("doctor", "tables", "--format", "json").stdout)["findings"]
+        return " ".join(it["sentence"] for it in findings if it["sentence"].startswith(f"table {self.name}:"))
 
     def progress(self) -> dict[str, Any]:
         """Return the table's offsets, gaps and counts."""

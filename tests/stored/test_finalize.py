@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.suite("stored"), pytest.mark.full, pytest.mark.chronik
 HERE = Path(__file__).resolve().parent
 COMMAND = "chronik upgrade finalize"
 FINALIZE = ("upgrade", "finalize")
-NEWEST = 18
+NEWEST = 19
 AUTO = {"CHRONIK_UPGRADE_AUTO_FINALIZE": "true"}
 
 

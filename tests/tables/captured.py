@@ -131,13 +131,12 @@ def check_table(readers: Readers, table: Table, form: str, types: dict[str, str]
     is_flat = form == "flat"
 
     def check_types() -> None:
-        metadata = table.metadata()
-        (fields,) = (it["fields"] for it in metadata["schemas"] if it["schema-id"] == metadata["current-schema-id"])
-        columns = {it["name"]: it["type"] for it in fields if not it["name"].startswith("kafka_")}
+        columns = table.columns()
         expect(f"the key's type among {list(columns)}", columns.pop("key_id" if is_flat else "id", None), "int")
         if not is_flat:
             columns = {it["name"]: it["type"] for it in columns["after"]["fields"]}
-        expect(f"the types of {table.name}", {name: type_name(it) for name, it in columns.items()}, types)
+        found = {name: type_name(it) for name, it in columns.items() if not name.endswith("_old")}
+        expect(f"the types of {table.name}", found, types)
 
     def compared(row: Row) -> Row:
         values = (row if is_flat else row["after"]) or {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from typing import Any
 
@@ -36,3 +37,17 @@ def decoded(records: Sequence[Row], values: Sequence[Row]) -> list[Row]:
     """Return the rows of consumed records whose values have these fields. A field that one lacks is null."""
     nulls = dict.fromkeys(["kafka_value", *(name for value in values for name in value)])
     return [row | nulls | value for row, value in zip(records, values, strict=True)]
+
+
+def connect_schema(value: object) -> dict[str, Any]:
+    """Return the schema that Debezium derives from a value of MongoDB. It declares a null as a string."""
+    if isinstance(value, dict):
+        return {"type": "struct", "fields": [connect_schema(it) | {"field": name} for name, it in value.items()]}
+    if isinstance(value, list):
+        return {"type": "array", "items": connect_schema(value[0] if value else None)}
+    return {"type": {int: "int32", float: "double"}.get(type(value), "string")}
+
+
+def envelope(payload: Row, schema: object = None) -> bytes:
+    """Return a value in Connect's JSON, by default with a derived schema."""
+    return json.dumps({"schema": schema or connect_schema(payload), "payload": payload}).encode()

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import random
+import re
+import statistics
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
 
 import pytest
 from brokers import error_code
@@ -33,6 +39,15 @@ def check_peak(site: TableSite, before_bytes: int) -> None:
     peak_bytes = site.node(1).memory_bytes()
     print(f"peak memory: {peak_bytes // MIB} MiB, and {before_bytes // MIB} MiB without tables")
     assert peak_bytes <= min(MEMORY_BYTES, before_bytes + ADDED_BYTES_MAX)
+
+
+def busy_table_threads(pid: int) -> int:
+    """Count the threads that convert records, or wait for a core to do so."""
+    count = 0
+    for path in Path(f"/proc/{pid}/task").glob("*/stat"):
+        with contextlib.suppress(OSError):
+            count += bool(re.search(r"\(table-jobs.*\) R ", path.read_text()))
+    return count
 
 
 def backfill(table: Table, readers: Readers, count: int) -> None:
@@ -79,3 +94,32 @@ def test_backfill_of_ten_years_of_shuffled_timestamps_stays_within_memory(
     random.shuffle(times)
     table.send({"value": random.randbytes(460), "timestamp": at} for at in times)
     backfill(table, readers, len(times))
+
+
+@pytest.mark.parametrize("is_upsert", [False, True], ids=["append", "upsert"])
+def test_backfill_of_one_table_keeps_several_threads_busy(
+    new_site: Callable[..., TableSite], readers: Readers, is_upsert: bool
+) -> None:
+    memory_bytes, count = 4 * MEMORY_BYTES, 20_000
+    site = new_site(configs={"memory.bytes": str(memory_bytes), "iceberg.threads": "8"}).start()
+    table = site.new_table("off", {"remote.backup.enable": "true"}, partitions=8)
+    names = [f"field{it}" for it in range(20)]
+    site.register(f"{table.name}-value", {"properties": {it: {"type": "integer"} for it in names}}, "JSON")
+    for partition in table.partitions:
+        values = (json.dumps(dict.fromkeys(names, it)) for it in range(count))
+        table.send({"key": str(at % 1000), "value": it, "partition": partition} for at, it in enumerate(values))
+    site.flush()
+    process, counts = site.node(1).process, []
+    assert process
+    table.configure({"iceberg.mode": "schema", "iceberg.upsert": str(is_upsert).lower()})
+    with ThreadPoolExecutor(1) as pool:
+        committed = pool.submit(table.await_committed, TIMEOUT_S)
+        while not wait([committed], 0.01).done:
+            counts.append(busy_table_threads(process.pid))
+        committed.result()
+    busy = statistics.mean(it for it in counts if it)
+    print(f"busy threads: {busy:.1f}; peak memory: {site.node(1).memory_bytes() // MIB} MiB")
+    assert busy >= 4 and site.node(1).memory_bytes() <= memory_bytes // 3
+    query = "SELECT count(*) AS n, min(field0) AS first FROM {table}"
+    first = count - 1000 if is_upsert else 0
+    assert readers.sql(table.by_path(), query) == [{"n": 8 * (count - first), "first": first}]

@@ -88,12 +88,12 @@ def test_old_and_new_avro_schemas_alternate_within_a_batch(single: TableSite, re
     table.check(readers, decoded(table.consume(), [first]))
 
     table.send((avro(readers, table, new, [second]) + encoded) * 3)
-    first = {"count": 1, "ratio": 0.5, "title": "a", "code": 4, "gone": "g", "at": {"x": 1, "y": None}}
-    expected = decoded(table.consume(), [first, *[second | {"code": None, "code_2": "four"}, first] * 3])
+    first = {"count": 1, "ratio": 0.5, "title": "a", "code_2": 4, "gone": "g", "at": {"x": 1, "y": None}}
+    expected = decoded(table.consume(), [first, *[second, first] * 3])
     table.check(readers, expected)
     # The first file has the bounds of the narrower types, and the former name.
     for reader in READERS:
-        for where in (("count", "=", 1), ("ratio", ">", 0.25), ("title", "=", "a"), ("code_2", "null", None)):
+        for where in (("count", "=", 1), ("ratio", ">", 0.25), ("title", "=", "a"), ("code", "null", None)):
             expect_rows(f"{where} in {reader}", readers.rows(reader, table.by_path(), where), expected[::2])
 
 

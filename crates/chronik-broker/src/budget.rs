@@ -38,6 +38,13 @@ impl Budget {
         Permit { budget: Arc::clone(self), amount }
     }
 
+    /// Takes an amount if it is free and no task waits.
+    pub(crate) fn try_acquire(self: &Arc<Self>, amount: u64) -> Option<Permit> {
+        let mut state = self.state.lock();
+        state.free = state.free.checked_sub(amount).filter(|_| state.waiting.is_empty())?;
+        Some(Permit { budget: Arc::clone(self), amount })
+    }
+
     fn admit(&self, returned: u64) {
         let State { free, waiting } = &mut *self.state.lock();
         *free += returned;
@@ -67,6 +74,7 @@ mod tests {
         let first = budget.acquire(6).now_or_never().unwrap();
         let (mut large, mut small) = (Box::pin(budget.acquire(99)), Box::pin(budget.acquire(1)));
         assert!(large.as_mut().now_or_never().is_none() && small.as_mut().now_or_never().is_none());
+        assert!(budget.try_acquire(1).is_none());
         drop(first);
         let large = large.now_or_never().unwrap();
         assert!(small.as_mut().now_or_never().is_none());

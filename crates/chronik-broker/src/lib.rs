@@ -86,6 +86,6 @@ pub use share_state::ShareStates;
 pub use shares::{ShareStats, Shares};
 pub use source_client::{SourceCallback, SourceChannel, SourceClient, SourceConnector};
 pub use stats::{PartitionChanges, RequestCounts, TopicTraffic, Traffic};
-pub use table::{PublishDone, Publisher, TableState, TableStatus, Tables};
+pub use table::{PublishDone, Publisher, TABLE_THREAD_BYTES, TableState, TableStatus, Tables};
 pub use telemetry::Telemetry;
 pub use transactions::Transactions;

@@ -853,8 +853,9 @@ settings! {
         "log.iceberg.commit.interval.ms" log_iceberg_commit_interval_ms: i64 = "300000" in 100..=LONG,
             topic ("iceberg.commit.interval.ms", "How often new records are committed to the table, in milliseconds. It \
                 also limits the topic's upload interval.") => Dynamic;
-        /// The number of threads that convert records for [Iceberg tables](tables.md). They start with the first table.
-        "iceberg.threads" iceberg_threads: usize = "1" in 1..=256;
+        /// The number of threads that convert records for [Iceberg tables](tables.md). They start with the first table, and
+        /// have a low priority. One table can use a thread for each of its partitions.
+        "iceberg.threads" iceberg_threads: usize = "1" in 1..=256, shown "half of the cores, but at most one per 1,184 MiB of `memory.bytes`";
         /// The URL of another Iceberg REST catalog, to which each new version of a table is published. Set it on all
         /// nodes.
         "iceberg.catalog.url" iceberg_catalog_url: Option<String> = "";

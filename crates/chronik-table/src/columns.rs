@@ -154,6 +154,8 @@ pub struct Columns {
     pub sources: String,
     /// The rules that give fields their columns. They change only with a rebuild.
     pub typing: Typing,
+    /// Whether names follow the values, and the table notes when records have each field. Once set, it stays until a rebuild.
+    pub tracks_fields: bool,
 }
 
 impl Columns {

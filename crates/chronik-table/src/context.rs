@@ -84,6 +84,9 @@ pub trait Schemas: Send + Sync {
     fn find(&self, part: Part, id: Option<SchemaId>) -> Result<(i32, Arc<Schema>), String>;
 }
 
+/// Borrowed memory. Dropping it returns that.
+pub type Loan = Box<dyn Send + Sync>;
+
 /// The node, as one table sees it.
 pub trait Host: Send + Sync {
     /// The time.
@@ -102,6 +105,9 @@ pub trait Host: Send + Sync {
     /// wait for the disk.
     fn temporary_file(&self, size_bytes: u64) -> io::Result<Arc<dyn DiskFile>>;
 
+    /// The memory of another step, if no table waits for it.
+    fn borrow_memory(&self) -> Option<Loan>;
+
     /// All schemas that were registered before this call. Fails while the registry is unavailable.
     fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>>;
 }
@@ -117,6 +123,10 @@ pub struct Context {
     pub reader: Arc<Reader>,
     /// Its pool does all work that takes CPU time, in short jobs, so that other tables get their turn.
     pub executor: Arc<Executor>,
-    /// The memory that one step may hold. Only a single large record or batch exceeds it.
+    /// The memory that one step may hold, and each loan adds. Only a single large record or batch exceeds it.
     pub memory_bytes: usize,
+    /// The number of the pool's threads.
+    pub thread_count: usize,
+    /// A commit uses another thread for each backlog of this size. Each thread writes its own files.
+    pub thread_backlog_bytes: u64,
 }

@@ -25,7 +25,7 @@ pub use change::{Attempt, Change, ColumnMetrics, Content, Entry, TableFile};
 pub use chronik_schema::{Typing, Value};
 pub use columns::{Columns, Field, Type, field_id};
 pub use config::{Config, Layout, Mode, Partitioning};
-pub use context::{Context, Host, Part, Place, Schemas, TABLES, Topic};
+pub use context::{Context, Host, Loan, Part, Place, Schemas, TABLES, Topic};
 pub use error::TableError;
 pub use index::Index;
 pub use source::{Gap, Position, Progress};

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Topic};
 use crate::error::TableError;
+use crate::rows::Presences;
 
 /// Above this number of gaps, a new one is joined with the last one of its partition.
 const GAPS_MAX: usize = 64;
@@ -125,6 +126,9 @@ pub struct Progress {
     /// The latest values, if the data format allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recent: Option<Recent>,
+    /// When the records have had each field, if the table tracks that.
+    #[serde(default, skip_serializing_if = "Presences::is_empty")]
+    pub presences: Presences,
     /// Whether compaction has removed records that an upsert table had not read within `delete.retention.ms`.
     pub may_lack_tombstones: bool,
     /// The generation and the topic id for which the positions are verified.
@@ -149,6 +153,18 @@ impl Progress {
     pub fn lag(&self, topic: &Topic) -> u64 {
         let positions = self.positions.iter().copied().chain(std::iter::repeat(Position::default()));
         positions.zip(&topic.heads).map(|(position, head)| position.lag(head)).fold(0, u64::saturating_add)
+    }
+
+    /// Estimates the size of those records.
+    pub fn lag_bytes(&self, topic: &Topic) -> u64 {
+        let sizes = topic.heads.iter().enumerate().filter_map(|(index, head)| {
+            let contents = head.contents.as_ref()?;
+            let (from, end) = (contents.size.from_offset, contents.end_offset);
+            let next = self.positions.get(index).map_or(0, |it| it.next_offset).max(from);
+            let offset_bytes = contents.size.bytes.div_ceil(end.abs_diff(from).max(1));
+            Some(offset_bytes.saturating_mul(end.saturating_sub(next).try_into().ok()?))
+        });
+        sizes.fold(0, u64::saturating_add)
     }
 
     /// Fails with `Paused` if the topic no longer has the records that the table has read, as after a restore to a time.

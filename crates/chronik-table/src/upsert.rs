@@ -26,6 +26,13 @@ impl Keys {
         self.offsets.push((self.rule.hash(partition, key), offset));
     }
 
+    /// Adds the records of another thread.
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.offsets.reserve_exact(other.offsets.len());
+        self.offsets.extend(other.offsets);
+        self
+    }
+
     /// The memory of the keys.
     pub fn memory_bytes(&self) -> usize {
         size_of_val(&self.offsets[..])

@@ -1,17 +1,24 @@
 //! Tells operators what could make the result of a query wrong or incomplete.
 
 use crate::format::Metadata;
-use crate::rows::{Rewrite, split_fields, widened_key};
+use crate::rows::{Rewrite, retired, returned_fields, split_fields, widened_key};
 use crate::writer::SNAPSHOTS_MAX;
 
-/// The number of split fields that are named.
-const SPLIT_FIELDS_MAX: usize = 4;
+/// The number of fields that are named for each cause.
+const FIELDS_MAX: usize = 16;
 /// The length to which a column's name or type is cut.
 const NAME_BYTES_MAX: usize = 80;
 
 fn shorten(text: &str) -> String {
     let end = text.floor_char_boundary(NAME_BYTES_MAX);
     [&text[..end], if end < text.len() { "..." } else { "" }].concat()
+}
+
+/// `None` without columns.
+fn list(columns: &[String]) -> Option<String> {
+    let named = columns.iter().take(FIELDS_MAX).map(|it| format!("the column {it}"));
+    let more = (FIELDS_MAX < columns.len()).then(|| format!("and {} more", columns.len() - FIELDS_MAX));
+    named.chain(more).reduce(|first, next| format!("{first}, {next}"))
 }
 
 pub(crate) fn of(metadata: &Metadata) -> Vec<String> {
@@ -27,12 +34,29 @@ pub(crate) fn of(metadata: &Metadata) -> Vec<String> {
                 .to_owned(),
         );
     }
-    for columns in split_fields(&metadata.columns).into_iter().take(SPLIT_FIELDS_MAX) {
+    for columns in split_fields(&metadata.columns).into_iter().take(FIELDS_MAX) {
         let [first, second] =
             columns.map(|(name, kind)| format!("{} ({})", shorten(&name), shorten(&kind.to_string())));
         warnings.push(format!(
             "A field has changed its type, so some of its values are in the column {first}, and others in {second}. Query \
              both. `chronik table rebuild` joins them if one type can hold the other, or once the topic has only one."
+        ));
+    }
+    let returned = returned_fields(&metadata.columns, &progress.presences, metadata.state.layout.is_upsert);
+    if let Some(columns) = list(&returned.iter().map(|it| shorten(it)).collect::<Vec<_>>()) {
+        warnings.push(format!(
+            "The source has dropped a field, and has added one of that name again. The rows from before the drop keep their \
+             values in {columns}. If the source lacks those values, update its rows. `chronik table rebuild` ends this warning \
+             once the topic has no record from before the drop."
+        ));
+    }
+    let replaced = retired(metadata)
+        .into_iter()
+        .filter_map(|it| Some(format!("{} instead of {}", shorten(&it.column), shorten(&it.former_name?))));
+    if let Some(columns) = list(&replaced.collect::<Vec<_>>()) {
+        warnings.push(format!(
+            "A field has a wider type. An incremental read has the values of earlier rows in {columns}. Restart each stream, \
+             and let it read both. Other queries are complete. This ends after iceberg.snapshot.retention.ms."
         ));
     }
     if let Some((name, is_embedded)) = widened_key(&metadata.columns)

@@ -23,6 +23,8 @@ pub struct RemoteConfig {
     pub reader_url: Option<String>,
     /// The memory for the steps and the read cache of all tables.
     pub table_memory_bytes: u64,
+    /// A table's commit uses another thread for each backlog of this size.
+    pub table_thread_backlog_bytes: u64,
 }
 
 impl RemoteConfig {
@@ -57,6 +59,7 @@ impl Default for RemoteConfig {
             directory_fingerprint: 0,
             reader_url: None,
             table_memory_bytes: 256 << 20,
+            table_thread_backlog_bytes: 4 << 20,
         }
     }
 }

@@ -8,12 +8,13 @@ use chronik_log::LogManager;
 use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead, TABLE_TYPES_FORMAT};
 use chronik_registry::State;
 use chronik_schema::{Schema, SchemaId};
-use chronik_table::{Host, Layout, Part, Schemas};
+use chronik_table::{Host, Layout, Loan, Part, Schemas};
 use chronik_types::{LeaderEpoch, MonotonicMs, Now, PartitionIndex, TopicId};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{Located, Tables};
+use crate::budget::Budget;
 use crate::cluster::{Cluster, callback};
 use crate::config::SchemaRules;
 use crate::registry::Registry;
@@ -51,6 +52,8 @@ pub(super) struct NodeHost {
     logs: Arc<LogManager>,
     remote: Arc<Remote>,
     registry: Arc<Registry>,
+    /// The budgets that a backfill's step needs.
+    steps: [Arc<Budget>; 2],
     /// The table.
     pub(super) id: TopicId,
     tenure: Tenure,
@@ -64,6 +67,7 @@ impl NodeHost {
             logs: Arc::clone(&tables.logs),
             remote,
             registry,
+            steps: [&tables.slow_steps, &tables.steps].map(Arc::clone),
             id,
             tenure: Tenure::of(&tables.cluster, image, id),
         })
@@ -108,6 +112,10 @@ impl Host for NodeHost {
 
     fn temporary_file(&self, size_bytes: u64) -> io::Result<Arc<dyn DiskFile>> {
         self.logs.dirs().create_temporary(size_bytes)
+    }
+
+    fn borrow_memory(&self) -> Option<Loan> {
+        Some(Box::new([self.steps[0].try_acquire(1)?, self.steps[1].try_acquire(1)?]))
     }
 
     fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>> {

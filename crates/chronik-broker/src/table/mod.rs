@@ -35,6 +35,10 @@ pub(crate) use topic::{Located, layout_names};
 const CACHE_BYTES_MAX: u64 = 20 << 20;
 /// The memory of one step, if there is enough.
 const STEP_BYTES_MAX: u64 = 64 << 20;
+/// Rather than get less than this, fewer steps run than the threads could serve.
+const STEP_BYTES_MIN: u64 = 8 << 20;
+/// The memory with which a thread has the largest cache, a full step for a backfill, and one for other tables.
+pub const TABLE_THREAD_BYTES: u64 = CACHE_BYTES_MAX + 2 * STEP_BYTES_MAX;
 /// The concurrent steps for each thread. Most of them wait for the bucket.
 const STEPS_PER_THREAD_MAX: u64 = 4;
 /// The maximum number of requests to the other catalog at once.
@@ -75,7 +79,8 @@ impl Tables {
         let (total_bytes, threads) =
             (cluster.config.remote.table_memory_bytes, cluster.config.iceberg_threads as u64);
         let cache_bytes = (total_bytes / 4).min(threads * CACHE_BYTES_MAX);
-        let step_bytes = ((total_bytes - cache_bytes) / 2).clamp(1, STEP_BYTES_MAX);
+        let half_bytes = (total_bytes - cache_bytes) / 2;
+        let step_bytes = (half_bytes / threads).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX).min(half_bytes).max(1);
         let step_count = ((total_bytes - cache_bytes) / step_bytes).clamp(2, threads * STEPS_PER_THREAD_MAX);
         let reader = remote.store().map(|store| {
             let clock = Arc::clone(&cluster.clock);
@@ -126,7 +131,15 @@ impl Tables {
             return Err(TableError::Paused(cause.to_owned()));
         }
         let (host, executor) = (Arc::<NodeHost>::clone(host), Arc::clone(&self.executor));
-        Ok(Writer::new(Context { place, host, reader, executor, memory_bytes: self.step_bytes }))
+        Ok(Writer::new(Context {
+            place,
+            host,
+            reader,
+            executor,
+            memory_bytes: self.step_bytes,
+            thread_count: self.cluster.config.iceberg_threads,
+            thread_backlog_bytes: self.cluster.config.remote.table_thread_backlog_bytes,
+        }))
     }
 
     fn image(&self) -> Arc<MetadataImage> {

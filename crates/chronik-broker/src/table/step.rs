@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use chronik_metadata::{AddTable, TableImage};
-use chronik_table::{Host as _, Step, Summary, TableError, Topic, versions};
+use chronik_table::{Host as _, Progress, Step, Summary, TableError, Topic, versions};
 use futures_util::FutureExt as _;
 use futures_util::future::{AbortHandle, AbortRegistration, Abortable};
 
@@ -50,14 +50,7 @@ pub(super) fn isolated<T>(
 
 /// Estimates the size of the records that a table has not read.
 fn backlog_bytes(summary: Option<&Summary>, source: &Topic) -> u64 {
-    let sizes = source.heads.iter().enumerate().filter_map(|(index, head)| {
-        let contents = head.contents.as_ref()?;
-        let next = summary.and_then(|it| it.progress.positions.get(index)).map_or(0, |it| it.next_offset);
-        let from = contents.size.from_offset;
-        let offset_bytes = contents.size.bytes.div_ceil(contents.end_offset.abs_diff(from).max(1));
-        Some(offset_bytes.saturating_mul(contents.end_offset.saturating_sub(next.max(from)).try_into().ok()?))
-    });
-    sizes.fold(0, u64::saturating_add)
+    summary.map_or_else(|| Progress::default().lag_bytes(source), |it| it.progress.lag_bytes(source))
 }
 
 impl Tables {

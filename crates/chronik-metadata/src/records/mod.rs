@@ -93,7 +93,7 @@ pub use retention_settings::{CONSISTENT_RESTORE_FORMAT, ReportRetentionSettings}
 pub use roles::Roles;
 pub use schema_topic::{SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
 pub use standing::{Impairment, NODES_DEMOTED_CONFIG, STANDING_FORMAT, SetImpairment, Standing};
-pub use table::{AddTable, RemoveTable, TABLE_FORMAT, TABLE_TYPES_FORMAT, TableImage};
+pub use table::{AddTable, RemoveTable, TABLE_FIELDS_FORMAT, TABLE_FORMAT, TABLE_TYPES_FORMAT, TableImage};
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 pub use topic_role::{
     DELETION_PROTECTION, META_TOPIC, METADATA_LOG_TOPIC, NamedTopic, OFFSETS_TOPIC, SHARE_STATE_TOPIC,
@@ -294,6 +294,8 @@ records! {
     }
     // No new command: a deletion records the leader epochs of the topic's name.
     format 18 {}
+    // No new command: tables track their fields.
+    format 19 {}
 }
 
 macro_rules! sections {

@@ -17,6 +17,8 @@ pub const TABLE_FORMAT: u32 = 13;
 /// The first format in which new and rebuilt tables get declared types, key columns and converted columns, and in which
 /// the mode `schema` needs no registry. Earlier releases cannot write such a table.
 pub const TABLE_TYPES_FORMAT: u32 = 16;
+/// The first format in which those tables note which columns have had values, and when records have had each field.
+pub const TABLE_FIELDS_FORMAT: u32 = 19;
 
 /// A table.
 #[derive(Clone, Debug, PartialEq, Eq)]

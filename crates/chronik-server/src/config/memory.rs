@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use chronik_broker::REPLICA_FETCHERS_MAX;
+use chronik_broker::{REPLICA_FETCHERS_MAX, TABLE_THREAD_BYTES};
 
 use super::load::Origin;
 use super::options::Config;
+use super::remote::TABLE_MEMORY_DIVISOR;
 use crate::memory::{MIB, MemoryShares, pool_threads_max};
 use crate::os::system::core_count;
 
@@ -130,17 +131,22 @@ impl Config {
             &mut settings.replica_fetch_response_max_bytes,
             replica_fetch.max(MIB),
         );
-        self.choose_log_threads(core_count());
+        self.choose_threads(core_count());
     }
 
-    /// Chooses the numbers of cleaner and recovery threads, unless the operator has set them.
-    fn choose_log_threads(&mut self, core_count: usize) {
+    /// Chooses the numbers of cleaner, recovery and table threads, unless the operator has set them.
+    fn choose_threads(&mut self, core_count: usize) {
         let cleaners = (core_count / 2).clamp(1, default_cleaners_max(self.log_cleaner_dedupe_buffer_size));
         let affordable = pool_threads_max(self.memory().total) / self.log_dirs().len().max(1);
         let recoverers =
             (RECOVERY_THREADS_PER_CORE * core_count).min(affordable).clamp(2, DEFAULT_RECOVERY_THREADS_MAX);
+        // Under a CPU quota, their low priority does not protect the other threads.
+        let affordable = self.memory().total / TABLE_MEMORY_DIVISOR / TABLE_THREAD_BYTES;
+        let converters =
+            (core_count / 2).min(usize::try_from(affordable).unwrap_or(usize::MAX)).clamp(1, 256);
         let settings = Arc::make_mut(&mut self.settings);
         for (name, setting, count) in [
+            ("iceberg.threads", &mut settings.iceberg_threads, converters),
             ("log.cleaner.threads", &mut settings.log_cleaner_threads, cleaners),
             (
                 "num.recovery.threads.per.data.dir",
@@ -249,7 +255,7 @@ mod tests {
     fn cleaner_and_recovery_threads_follow_the_cores_unless_they_are_set() {
         let threads = |flags: &[&str], core_count, dynamic_dedupe_bytes| {
             let mut config = loaded(flags);
-            config.choose_log_threads(core_count);
+            config.choose_threads(core_count);
             config.fit_cleaners_to(dynamic_dedupe_bytes);
             (config.log_cleaner_threads, config.num_recovery_threads_per_data_dir)
         };
@@ -259,6 +265,18 @@ mod tests {
         let explicit = ["--log-cleaner-threads=3", "--num-recovery-threads-per-data-dir=1"];
         assert_eq!(threads(&explicit, 64, 8 * MIB), (3, 1));
         assert!(2 < fitted(&[], 4_096 * MIB).num_recovery_threads_per_data_dir);
+    }
+
+    #[test]
+    fn table_threads_follow_the_cores_and_the_memory_unless_they_are_set() {
+        let threads = |flags: &[&str], core_count, memory_gib: u64| {
+            let mut config = fitted(flags, memory_gib * 1_024 * MIB);
+            config.choose_threads(core_count);
+            config.iceberg_threads
+        };
+        let machines = [(1, 128), (8, 128), (32, 128), (32, 4), (32, 1)];
+        assert_eq!(machines.map(|(cores, memory)| threads(&[], cores, memory)), [1, 4, 16, 3, 1]);
+        assert_eq!(threads(&["--iceberg-threads=8"], 2, 1), 8);
     }
 
     #[test]

@@ -15,7 +15,7 @@ const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 /// How many objects a node uploads at once.
 const UPLOADS_MAX: u64 = 4;
 /// Tables take at most this fraction of `memory.bytes`.
-const TABLE_MEMORY_DIVISOR: u64 = 8;
+pub(super) const TABLE_MEMORY_DIVISOR: u64 = 8;
 
 impl Config {
     /// Validates the URL, and the settings that depend on it.

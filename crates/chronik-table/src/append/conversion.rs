@@ -9,14 +9,16 @@ use chronik_protocol::records::{
 };
 use chronik_remote::Aborted;
 use chronik_types::{ProducerId, TimestampMs};
+use parking_lot::Mutex;
 
 use super::open_files::OpenFiles;
 use crate::index::KeyRule;
 use crate::rows::Converter;
+use crate::source::Recent;
 use crate::upsert::Keys;
 use crate::{Config, Partitioning, Position, Progress, TableError};
 
-/// A backlog is committed after this many bytes of records.
+/// A backlog is committed once a thread has converted this many bytes of records.
 const COMMIT_BYTES_MAX: usize = 1 << 30;
 /// A job ends after this many, so that other tables get their turn.
 const JOB_BYTES_MAX: usize = 4 << 20;
@@ -54,13 +56,16 @@ impl Batches {
     }
 }
 
-/// The state of one commit's conversion.
+/// The state of one thread's conversion for a commit.
 pub(super) struct Conversion {
     pub(super) converter: Converter,
     pub(super) files: OpenFiles,
     pub(super) keys: Option<Keys>,
-    /// It has no positions meanwhile.
-    pub(super) progress: Progress,
+    /// That of all threads. It has no positions meanwhile.
+    progress: Arc<Mutex<Progress>>,
+    /// The counts of the running job.
+    invalid_count: u64,
+    recent: Option<Recent>,
     config: Config,
     memory_bytes: usize,
     now_ms: i64,
@@ -70,7 +75,7 @@ pub(super) struct Conversion {
 impl Conversion {
     pub(super) fn new(
         converter: Converter,
-        progress: Progress,
+        progress: Arc<Mutex<Progress>>,
         config: Config,
         memory_bytes: usize,
         now_ms: i64,
@@ -78,7 +83,18 @@ impl Conversion {
         let rule = KeyRule::of(config.layout.mode, converter.columns().typing);
         let (files, keys) =
             (OpenFiles::new(memory_bytes / 2), config.layout.is_upsert.then(|| Keys::new(rule)));
-        Self { converter, files, keys, progress, config, memory_bytes, now_ms, converted_bytes: 0 }
+        Self {
+            converter,
+            files,
+            keys,
+            progress,
+            invalid_count: 0,
+            recent: None,
+            config,
+            memory_bytes,
+            now_ms,
+            converted_bytes: 0,
+        }
     }
 
     /// Whether the commit takes no more records.
@@ -91,6 +107,21 @@ impl Conversion {
 
     /// Converts the records of one job, and removes the batches that it completes.
     pub(super) fn convert(&mut self, batches: &mut Batches) -> Result<(), TableError> {
+        self.recent = self.progress.lock().recent;
+        let result = self.convert_batches(batches);
+        let mut progress = self.progress.lock();
+        progress.invalid_count =
+            progress.invalid_count.saturating_add(std::mem::take(&mut self.invalid_count));
+        progress.recent = self.recent;
+        result
+    }
+
+    /// Records a gap up to an offset.
+    pub(super) fn skip(&self, batches: &mut Batches, end_offset: i64) {
+        self.progress.lock().skip(batches.partition, &mut batches.position, end_offset);
+    }
+
+    fn convert_batches(&mut self, batches: &mut Batches) -> Result<(), TableError> {
         let (bytes, until_bytes) = (batches.bytes.clone(), self.converted_bytes + JOB_BYTES_MAX);
         // The reader has verified the headers.
         for batch in BatchIter::new(&bytes).map_while(Result::ok) {
@@ -104,7 +135,7 @@ impl Conversion {
             let end_offset = header.last_offset().map_or(i64::MAX, |last| last.get().saturating_add(1));
             let is_visible = !header.attributes.is_control() && !batches.is_aborted(header);
             if self.replaces_lost_records(header) {
-                self.progress.skip(batches.partition, &mut batches.position, end_offset);
+                self.skip(batches, end_offset);
             } else if is_visible && !self.convert_batch(batches, &batch, end_offset, until_bytes)? {
                 return Ok(());
             }
@@ -158,7 +189,7 @@ impl Conversion {
             }
         }
         // Imports and links do not validate records. No consumer can read the rest of this batch either.
-        self.progress.skip(batches.partition, &mut batches.position, end_offset);
+        self.skip(batches, end_offset);
         Ok(true)
     }
 
@@ -174,8 +205,8 @@ impl Conversion {
             keys.insert(partition, key, record.offset.get());
         }
         let Some(row) = row else { return Ok(true) };
-        self.progress.invalid_count = self.progress.invalid_count.saturating_add(row.is_invalid.into());
-        if let Some(recent) = self.progress.recent.as_mut().filter(|_| record.value.is_some()) {
+        self.invalid_count += u64::from(row.is_invalid);
+        if let Some(recent) = self.recent.as_mut().filter(|_| record.value.is_some()) {
             recent.add(row.is_undecoded);
         }
         let unit_us = match self.config.layout.partitioning {
@@ -189,18 +220,18 @@ impl Conversion {
     }
 
     /// Notes if compaction has removed records before or within a batch, late enough for them to be tombstones.
-    fn note_compaction(&mut self, batches: &Batches, header: &BatchHeader) {
+    fn note_compaction(&self, batches: &Batches, header: &BatchHeader) {
         let Some(retention_ms) = self.config.tombstone_retention_ms.filter(|_| self.keys.is_some()) else {
             return;
         };
         let expiry_ms = |since_ms: i64| since_ms.saturating_add_unsigned(retention_ms);
-        let (position, due_ms) = (batches.position, expiry_ms(self.progress.caught_up_ms));
+        let mut progress = self.progress.lock();
+        let (position, due_ms) = (batches.position, expiry_ms(progress.caught_up_ms));
         let has_removed = position.next_offset < header.base_offset.get()
             || header.record_count <= header.last_offset_delta;
         // A table that was only idle gets new records, from a backup that was only extended.
         let has_lagged = expiry_ms(header.max_timestamp.get()) < self.now_ms
             || batches.head.contents.as_ref().is_some_and(|contents| due_ms < contents.full_upload_ms);
-        self.progress.may_lack_tombstones |=
-            batches.had_rows && has_removed && due_ms < self.now_ms && has_lagged;
+        progress.may_lack_tombstones |= batches.had_rows && has_removed && due_ms < self.now_ms && has_lagged;
     }
 }

@@ -1,4 +1,7 @@
 //! Writes the new records of a topic to Parquet files, as a `read_committed` consumer would get them.
+//!
+//! A large backlog is converted in several lanes. Each runs one job at a time, and has its own files and memory. A partition is
+//! in at most one lane at a time, so its records stay in order.
 
 mod conversion;
 mod open_files;
@@ -6,19 +9,26 @@ mod open_files;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
+use std::sync::Arc;
 
-use chronik_metadata::PartitionKey;
+use chronik_metadata::{PartitionKey, TABLE_FIELDS_FORMAT};
 use chronik_remote::{RemoteError, RemoteRequest};
 use chronik_types::PartitionIndex;
 use futures_util::future::{join_all, try_join_all};
+use parking_lot::Mutex;
 
 use self::conversion::{Batches, Conversion};
 use crate::rows::Converter;
 use crate::upsert::Keys;
-use crate::{Attempt, Change, Columns, Content, Context, Entry, Mode, Position, Progress, TableError, Topic};
+use crate::{
+    Attempt, Change, Columns, Content, Context, Entry, Loan, Mode, Position, Progress, TableError, Topic,
+    Typing,
+};
 
-/// The maximum number of partitions that are read at once.
+/// The maximum number of partitions that a lane reads at once.
 const READS_MAX: usize = 8;
+/// What a record adds to the size of a backlog, because compression hides how long it takes.
+const RECORD_BYTES: u64 = 128;
 /// The maximum size of one read, unless a batch is larger.
 const READ_BYTES_MAX: usize = 1 << 20;
 /// A partition without uploads has no head that gives its log start offset. It gets one within two commit intervals
@@ -35,6 +45,24 @@ pub struct Appended {
     pub progress: Progress,
     /// The keys of the records, for an upsert table.
     pub keys: Option<Keys>,
+    /// The memory of further lanes, which those keys still use.
+    pub loans: Vec<Loan>,
+}
+
+/// What the lanes of a commit share. Only the executor's thread locks it.
+struct Work<'a> {
+    attempt: &'a mut Attempt,
+    positions: Vec<Position>,
+    had_rows: Vec<bool>,
+    /// The partitions with a lag that no lane has taken. The oldest records come first: retention reaches them first, and they
+    /// share their table partitions.
+    queue: BTreeSet<(i64, Reverse<u64>, usize)>,
+    /// The number of partitions that a lane takes at once.
+    read_count: usize,
+    /// Whether a lane has reached a limit, which ends the commit.
+    is_full: bool,
+    added: Vec<Entry>,
+    failure: Option<RemoteError>,
 }
 
 /// Converts checkpointed records, up to the limits of one commit. An unreadable partition is an error only if no other
@@ -43,7 +71,7 @@ pub async fn append(
     context: &Context,
     attempt: &mut Attempt,
     topic: &Topic,
-    columns: Columns,
+    mut columns: Columns,
     mut progress: Progress,
 ) -> Result<Appended, TableError> {
     let (mode, now_ms, lag) = (topic.config.layout.mode, context.host.now().wall.get(), progress.lag(topic));
@@ -52,12 +80,12 @@ pub async fn append(
         Mode::Schema => Some(context.host.schemas().await.map_err(TableError::Registry)?),
         Mode::Bytes | Mode::Text => None,
     };
+    let backlog_bytes = progress.lag_bytes(topic).saturating_add(lag.saturating_mul(RECORD_BYTES));
     let mut positions = std::mem::take(&mut progress.positions);
     positions.resize(topic.heads.len().max(positions.len()), Position::default());
     let had_rows: Vec<_> = positions.iter().map(|position| 0 < position.read_offset).collect();
     let first_upload_ms = topic.config.commit_interval_ms.saturating_mul(2).saturating_add(FIRST_UPLOAD_MS);
     let is_new = now_ms.abs_diff(progress.began_ms) < first_upload_ms;
-    // The oldest records come first: retention reaches them first, and they share their table partitions.
     let mut queue = BTreeSet::new();
     for (index, (position, head)) in positions.iter_mut().zip(&topic.heads).enumerate() {
         if is_new && position.next_offset == 0 {
@@ -72,54 +100,110 @@ pub async fn append(
     if topic.allows_new_properties() {
         progress.recent.get_or_insert_default();
     }
-    let converter = Converter::new(mode, columns, schemas)?;
-    let mut conversion =
-        Box::new(Conversion::new(converter, progress, topic.config, context.memory_bytes, now_ms));
-    let (mut added, mut failure) = (Vec::new(), None);
-    while !queue.is_empty() && !conversion.is_full() {
+    columns.tracks_fields |= (mode, columns.typing) == (Mode::Schema, Typing::Declared)
+        && TABLE_FIELDS_FORMAT <= topic.data_format;
+    let presences = std::mem::take(&mut progress.presences);
+    let converter = Converter::new(mode, (columns, presences), schemas, context.memory_bytes / 8)?;
+    let wanted_count = usize::try_from(backlog_bytes / context.thread_backlog_bytes).unwrap_or(usize::MAX);
+    let loans: Vec<_> = (1..wanted_count.min(queue.len()).min(context.thread_count))
+        .map_while(|_| context.host.borrow_memory())
+        .collect();
+    let read_count = (queue.len() / (1 + loans.len())).clamp(1, READS_MAX);
+    let work = Work {
+        attempt,
+        positions,
+        had_rows,
+        queue,
+        read_count,
+        is_full: false,
+        added: Vec::new(),
+        failure: None,
+    };
+    let (work, progress) = (Mutex::new(work), Arc::new(Mutex::new(progress)));
+    let lanes = (0..=loans.len()).map(|_| {
+        let conversion = Conversion::new(
+            converter.share(),
+            Arc::clone(&progress),
+            topic.config,
+            context.memory_bytes,
+            now_ms,
+        );
+        run_lane(context, topic, &work, Box::new(conversion))
+    });
+    let lanes = try_join_all(lanes).await?;
+    let is_blocked = lanes.iter().any(|it| it.converter.is_blocked());
+    let keys = lanes.into_iter().filter_map(|it| it.keys).reduce(Keys::merge);
+    let (Work { positions, added, failure, .. }, (columns, presences)) =
+        (work.into_inner(), converter.latest());
+    let mut progress = Progress { positions, presences, ..std::mem::take(&mut progress.lock()) };
+    match progress.lag(topic) {
+        0 => progress.caught_up_ms = now_ms,
+        left if left == lag && !is_blocked => {
+            let replaced = || TableError::Held("the topic's records are being uploaded again".to_owned());
+            return Err(failure.map_or_else(replaced, TableError::from));
+        }
+        _ => {}
+    }
+    Ok(Appended { change: Change { added, removed: Vec::new() }, columns, progress, keys, loans })
+}
+
+impl Work<'_> {
+    /// The next partitions of a lane, each with its position.
+    fn take(&mut self) -> Vec<(usize, Position)> {
+        let count = if self.is_full { 0 } else { self.read_count };
+        (0..count)
+            .map_while(|_| self.queue.pop_first())
+            .map(|(.., index)| (index, self.positions[index]))
+            .collect()
+    }
+
+    /// Takes a partition back from a lane.
+    fn put_back(&mut self, topic: &Topic, index: usize, batches: &Batches) {
+        let before = std::mem::replace(&mut self.positions[index], batches.position);
+        if let lag @ 1.. = batches.position.lag(&topic.heads[index])
+            && before != batches.position
+        {
+            self.queue.insert((batches.timestamp_ms, Reverse(lag), index));
+        }
+    }
+}
+
+/// Converts partitions until none is left for this lane or the commit is full, and writes its files.
+async fn run_lane(
+    context: &Context,
+    topic: &Topic,
+    work: &Mutex<Work<'_>>,
+    mut conversion: Box<Conversion>,
+) -> Result<Box<Conversion>, TableError> {
+    loop {
+        let taken = work.lock().take();
+        if taken.is_empty() {
+            break;
+        }
         context.host.may_write().map_err(TableError::Held)?;
-        let indexes: Vec<_> = (0..READS_MAX).map_while(|_| Some(queue.pop_first()?.2)).collect();
         let reads =
-            join_all(indexes.iter().map(|&index| read(context, topic, index, positions[index]))).await;
-        for (index, read) in indexes.into_iter().zip(reads) {
-            let Ok(mut batches) = read.map_err(|error| failure = Some(error)) else { continue };
-            batches.had_rows = had_rows[index];
-            conversion.progress.skip(batches.partition, &mut batches.position, batches.head.start_offset);
-            while !batches.bytes.is_empty() && !conversion.is_full() {
+            join_all(taken.iter().map(|&(index, position)| read(context, topic, index, position))).await;
+        for ((index, _), read) in taken.into_iter().zip(reads) {
+            let Ok(mut batches) = read.map_err(|error| work.lock().failure = Some(error)) else { continue };
+            batches.had_rows = work.lock().had_rows[index];
+            let start_offset = batches.head.start_offset;
+            conversion.skip(&mut batches, start_offset);
+            while !batches.bytes.is_empty() && !work.lock().is_full {
                 let job = move || conversion.convert(&mut batches).map(|()| (conversion, batches));
                 (conversion, batches) = context.executor.offload(job).await?;
-                put_finished(context, attempt, &mut conversion, &mut added).await?;
+                work.lock().is_full |= conversion.is_full();
+                put_finished(context, work, &mut conversion).await?;
             }
-            let before = std::mem::replace(&mut positions[index], batches.position);
-            if let lag @ 1.. = batches.position.lag(&topic.heads[index])
-                && before != batches.position
-            {
-                queue.insert((batches.timestamp_ms, Reverse(lag), index));
-            }
+            work.lock().put_back(topic, index, &batches);
         }
     }
     while conversion.files.has_open() {
         context.host.may_write().map_err(TableError::Held)?;
         let job = move || conversion.files.finish_some().map(|()| conversion);
         conversion = context.executor.offload(job).await?;
-        put_finished(context, attempt, &mut conversion, &mut added).await?;
+        put_finished(context, work, &mut conversion).await?;
     }
-    let Conversion { converter, progress, keys, .. } = *conversion;
-    let mut progress = Progress { positions, ..progress };
-    match progress.lag(topic) {
-        0 => progress.caught_up_ms = now_ms,
-        left if left == lag && !converter.is_blocked() => {
-            let replaced = || TableError::Held("the topic's records are being uploaded again".to_owned());
-            return Err(failure.map_or_else(replaced, TableError::from));
-        }
-        _ => {}
-    }
-    Ok(Appended {
-        change: Change { added, removed: Vec::new() },
-        columns: converter.columns().clone(),
-        progress,
-        keys,
-    })
+    Ok(conversion)
 }
 
 /// Reads the next batches of a partition. There are none if the bucket no longer has the position, or it is not verified.
@@ -152,13 +236,13 @@ async fn read(
 
 async fn put_finished(
     context: &Context,
-    attempt: &mut Attempt,
+    work: &Mutex<Work<'_>>,
     conversion: &mut Conversion,
-    added: &mut Vec<Entry>,
 ) -> Result<(), TableError> {
     let puts = conversion.files.take_finished().into_iter().map(|((schema_id, partition), file)| {
-        attempt.put(&context.place, file, (Content::Data, schema_id, partition))
+        work.lock().attempt.put(&context.place, file, (Content::Data, schema_id, partition))
     });
-    added.extend(try_join_all(puts).await?);
+    let entries = try_join_all(puts).await?;
+    work.lock().added.extend(entries);
     Ok(())
 }

@@ -86,7 +86,7 @@ fn split<'f>(
         }
         _ => return Err(field),
     }
-    let used = column_count(field);
+    let used = if field.children().is_empty() { 1 } else { column_count(field) };
     for column in &mut columns[..used] {
         column.push_levels(at.definition, at.repetition);
     }

@@ -18,7 +18,9 @@ use crate::error::TableError;
 use crate::source::Progress;
 
 /// The property `chronik.format`. It increases if an earlier build must not write a table.
-const FORMAT: u64 = 2;
+const FORMAT: u64 = 3;
+/// The format of a table without [`Columns::tracks_fields`].
+const UNTRACKED_FORMAT: u64 = 2;
 /// The format of a table with [`Typing::Basic`].
 const BASIC_FORMAT: u64 = 1;
 
@@ -90,7 +92,7 @@ pub struct Snapshot {
     pub sequence_number: u64,
     /// Its id.
     pub snapshot_id: u64,
-    /// The snapshot that it superseded, which may have expired.
+    /// The snapshot that it superseded, which may have expired. A rebuild has none, so that no incremental read crosses it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent_snapshot_id: Option<u64>,
     /// The time of its commit.
@@ -107,7 +109,7 @@ impl Snapshot {
     /// The index after the last hole in a table's history, or 0.
     pub(crate) fn connected_from(all: &[Self]) -> usize {
         all.windows(2)
-            .rposition(|it| it[1].parent_snapshot_id != Some(it[0].snapshot_id))
+            .rposition(|it| it[1].parent_snapshot_id.is_some_and(|id| id != it[0].snapshot_id))
             .map_or(0, |at| at + 1)
     }
 }
@@ -211,7 +213,7 @@ impl Metadata {
         let mut snapshots: Vec<_> = serde_json::from_str(property("chronik.hidden").unwrap_or("[]")).ok()?;
         let hidden_count = snapshots.len();
         snapshots.extend(document.snapshots.into_owned());
-        let is_basic = property("chronik.format")?.parse() == Ok(BASIC_FORMAT);
+        let format = property("chronik.format")?.parse();
         Some(Self {
             uuid: document.table_uuid,
             location: document.location,
@@ -221,7 +223,8 @@ impl Metadata {
                 fields: schemas.remove(&document.current_schema_id)?,
                 last_field_id: document.last_column_id,
                 sources: property("chronik.sources")?.to_owned(),
-                typing: if is_basic { Typing::Basic } else { Typing::Declared },
+                typing: if format == Ok(BASIC_FORMAT) { Typing::Basic } else { Typing::Declared },
+                tracks_fields: format == Ok(FORMAT),
             },
             former_schemas: schemas,
             specs: document.partition_specs.iter().map(schema::decode_spec).collect::<Option<_>>()?,
@@ -250,7 +253,11 @@ impl Metadata {
         let (hidden, listed) = self.snapshots.split_at(self.hidden_count.min(self.snapshots.len()));
         let logged =
             |it: &Snapshot| LoggedSnapshot { timestamp_ms: it.timestamp_ms, snapshot_id: it.snapshot_id };
-        let format = if columns.typing == Typing::Basic { BASIC_FORMAT } else { FORMAT };
+        let format = match (columns.typing, columns.tracks_fields) {
+            (Typing::Basic, _) => BASIC_FORMAT,
+            (Typing::Declared, false) => UNTRACKED_FORMAT,
+            (Typing::Declared, true) => FORMAT,
+        };
         let refs = current
             .map_or(json!({}), |it| json!({"main": {"snapshot-id": it.snapshot_id, "type": "branch"}}));
         let failed = |error: serde_json::Error| TableError::Encoding(error.to_string());

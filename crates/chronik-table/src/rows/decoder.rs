@@ -1,22 +1,26 @@
 //! The mode `schema`: finds the schema of a record's key or value, and fills the columns of its fields.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_protocol::records::Record;
 use chronik_schema::{
-    Decoded, Envelope, Format, Frame, KEY_HEADER, Member, Members, Payload, Schema, SchemaId, Shape, Typed,
-    Typing, VALUE_HEADER,
+    Decoded, Envelope, Format, Frame, KEY_HEADER, Member, Members, Payload, Schema, SchemaError, SchemaId,
+    Shape, Typed, Typing, VALUE_HEADER,
 };
 
-use super::evolution::{Mapping, Origin, evolve};
+use super::cache::Cache;
+use super::evolution::{Mapping, Origin};
 use super::plan::{Placing, set};
-use crate::{Columns, Part, Schemas, Value};
+use super::presence::Moment;
+use super::shared::View;
+use crate::{Part, Schemas, Value};
 
-/// The entries of each cache. A full cache is emptied.
-const CACHED_MAX: usize = 128;
-/// The size of the embedded schemas in the cache.
-const EMBEDDED_BYTES_MAX: usize = 2 << 20;
+/// The least memory of each cache.
+const CACHE_BYTES_MIN: usize = 2 << 20;
+/// What a parsed schema counts for. The registry has a cache of its own for them.
+const PARSED_BYTES: usize = 64 << 10;
+/// The approximate memory of a type with its plan and its mapping.
+const TYPE_BYTES: usize = 320;
 /// A key of this size that seems to have a schema id is usually a number.
 const LONG_BYTES: usize = 8;
 
@@ -27,19 +31,20 @@ type Filled = Result<Option<String>, String>;
 pub(super) struct Decoder {
     schemas: Arc<dyn Schemas>,
     /// Plain JSON has no id.
-    found: BTreeMap<(Part, Option<SchemaId>), Found>,
+    found: Cache<(Part, Option<SchemaId>), Found>,
     /// By schema id and Protobuf message.
-    registered: BTreeMap<(Part, i32, usize), Result<Known, String>>,
+    registered: Cache<(Part, i32, usize), Result<Known, String>>,
     /// For keys and for values, by the text of the schema.
-    embedded: [BTreeMap<String, Result<Known, String>>; 2],
-    changes: Changes,
+    embedded: [Cache<Arc<str>, Result<Known, String>>; 2],
+    runs: Runs,
 }
 
-/// What the mappings have done to the columns.
+/// Recognizes consecutive records of one partition with one mapping.
 #[derive(Default)]
-struct Changes {
-    count: u64,
-    is_blocked: bool,
+struct Runs {
+    mapping_count: u64,
+    /// For keys and for values: the last record's mapping and partition, and whether it had undeclared data.
+    last: [(u64, i32, bool); 2],
 }
 
 /// A schema that records have used.
@@ -48,25 +53,35 @@ struct Known {
     origin: Origin,
     /// Whether its values can have undeclared data, so that its tables always have a column for that.
     is_open: bool,
-    /// Without and with undeclared data, each with the number of changes after which it is valid.
-    mappings: [Option<(u64, Result<Mapping, String>)>; 2],
+    /// Without and with undeclared data.
+    mappings: [Option<Mapped>; 2],
+}
+
+struct Mapped {
+    serial: u64,
+    /// The version of the columns for which it is valid.
+    version: u64,
+    mapping: Result<Mapping, String>,
 }
 
 impl Decoder {
-    pub(super) fn new(schemas: Arc<dyn Schemas>) -> Self {
-        let (found, registered, embedded, changes) = Default::default();
-        Self { schemas, found, registered, embedded, changes }
-    }
-
-    pub(super) fn is_blocked(&self) -> bool {
-        self.changes.is_blocked
+    pub(super) fn new(schemas: Arc<dyn Schemas>, cache_bytes: usize) -> Self {
+        let bytes = cache_bytes.max(CACHE_BYTES_MIN);
+        let embedded = [Cache::new(bytes), Cache::new(bytes)];
+        Self {
+            schemas,
+            found: Cache::new(bytes),
+            registered: Cache::new(bytes),
+            embedded,
+            runs: Runs::default(),
+        }
     }
 
     /// Adds the fields of a record's key or value to its row.
     pub(super) fn fill<'a>(
         &mut self,
-        columns: &mut Columns,
-        part: Part,
+        view: &mut View,
+        (part, partition): (Part, i32),
         record: &Record<'a>,
         bytes: &'a [u8],
         row: &mut Vec<Value<'a>>,
@@ -78,12 +93,12 @@ impl Decoder {
             Err(cause) if header.is_some() => return Err(format!("cannot read the header {name}: {cause}")),
             frame => frame.ok(),
         };
+        let moment = Moment { ms: record.timestamp.get(), partition, offset: record.offset.get(), schema: 0 };
         if frame.is_none()
-            && columns.typing == Typing::Declared
+            && view.columns.typing == Typing::Declared
             && let Some(envelope) = Envelope::parse(bytes)
         {
-            let origin = Origin { part, is_embedded: true, order: record.timestamp.get().max(1) };
-            let filled = self.fill_from_envelope(columns, origin, &envelope, row);
+            let filled = self.fill_from_envelope(view, (part, moment), &envelope, row);
             return filled
                 .map_err(|cause| format!("cannot decode the value with its embedded schema: {cause}"));
         }
@@ -92,117 +107,119 @@ impl Decoder {
             return Ok(None);
         }
         let (id, schema) = self.find(part, frame.map(|frame| frame.id)).clone()?;
-        let filled = self.fill_registered(columns, (part, id, &schema), frame, bytes, row);
+        // Plain JSON gets the schema that is the latest when it is converted, so only that id orders it.
+        let moment = match frame {
+            Some(_) => Moment { schema: id, ..moment },
+            None => Moment { ms: 0, partition: -1, offset: id.into(), schema: id },
+        };
+        let filled = self.fill_registered(view, (part, moment, &schema), frame, bytes, row);
         filled.map_err(|cause| format!("cannot decode the value with schema {id}: {cause}"))
     }
 
     fn find(&mut self, part: Part, named: Option<SchemaId>) -> &Found {
-        cached(&mut self.found, (part, named), || {
-            self.schemas.find(part, named).map_err(|cause| match named {
+        self.found.get(&(part, named), || {
+            let found = self.schemas.find(part, named).map_err(|cause| match named {
                 Some(id) => format!("cannot use schema {id}: {cause}"),
                 None => format!("cannot decode a value without a schema id: {cause}"),
-            })
+            });
+            ((part, named), found, PARSED_BYTES)
         })
     }
 
     fn fill_from_envelope<'a>(
         &mut self,
-        columns: &mut Columns,
-        origin: Origin,
+        view: &mut View,
+        (part, moment): (Part, Moment),
         envelope: &Envelope<'a>,
         row: &mut Vec<Value<'a>>,
     ) -> Filled {
-        let cache = &mut self.embedded[usize::from(origin.part == Part::Value)];
-        if !cache.contains_key(envelope.schema()) {
-            if CACHED_MAX <= cache.len() || EMBEDDED_BYTES_MAX < cache.keys().map(String::len).sum() {
-                cache.clear();
-            }
-            let known = envelope.typed().map(|typed| Known::new(typed, origin, false));
-            cache.insert(envelope.schema().to_owned(), known.map_err(|error| error.0));
-        }
-        let Some(known) = cache.get_mut(envelope.schema()) else { return Ok(None) };
+        let text = envelope.schema();
+        let known = self.embedded[usize::from(part == Part::Value)].get(text, || {
+            let origin = Origin { part, is_embedded: true, order: moment.ms.max(1) };
+            let (known, size_bytes) = Known::new(envelope.typed(), origin, false);
+            (text.into(), known, text.len() + size_bytes)
+        });
         let known = known.as_mut().map_err(|cause| cause.clone())?;
         let decoded = envelope.decode(&known.typed).map_err(|error| error.0)?;
-        known.fill(columns, &mut self.changes, decoded, row)
+        known.fill(view, &mut self.runs, moment, decoded, row)
     }
 
     fn fill_registered<'a>(
         &mut self,
-        columns: &mut Columns,
-        (part, id, schema): (Part, i32, &Schema),
+        view: &mut View,
+        (part, moment, schema): (Part, Moment, &Schema),
         frame: Option<Frame<'a>>,
         bytes: &'a [u8],
         row: &mut Vec<Value<'a>>,
     ) -> Filled {
-        let payload = match (frame, Payload::plain(schema, bytes)) {
-            (Some(frame), _) => Payload::framed(schema, &frame).map_err(|error| error.0)?,
-            (None, Some(payload)) => payload,
-            (None, None) => return self.fill_from_json(columns, (part, id, schema), bytes, row),
-        };
-        let known = cached(&mut self.registered, (part, id, payload.root()), || {
-            let typed = payload.typed(columns.typing).map_err(|error| error.0)?;
-            let is_open = schema.format() == Format::Json && matches!(typed.shape, Shape::Struct(_));
-            Ok(Known::new(typed, Origin { part, is_embedded: false, order: id.into() }, is_open))
+        let payload = frame.map_or_else(|| Payload::plain(schema, bytes), |it| Payload::framed(schema, &it));
+        let payload = payload.map_err(|error| error.0)?;
+        let key = (part, moment.schema, payload.root());
+        let known = self.registered.get(&key, || {
+            let origin = Origin { part, is_embedded: false, order: moment.schema.into() };
+            let typed = payload.typed(view.columns.typing);
+            let (known, size_bytes) = Known::new(typed, origin, schema.format() == Format::Json);
+            (key, known, size_bytes)
         });
         let known = known.as_mut().map_err(|cause| cause.clone())?;
         // Decoding comes first, so that garbage that happens to name a schema adds no columns.
         let decoded = payload.decode(&known.typed).map_err(|error| error.0)?;
-        known.fill(columns, &mut self.changes, decoded, row)
-    }
-
-    /// Plain JSON with an Avro or Protobuf schema gives the same row as its binary encoding.
-    fn fill_from_json(
-        &mut self,
-        columns: &mut Columns,
-        (part, id, schema): (Part, i32, &Schema),
-        bytes: &[u8],
-        row: &mut Vec<Value<'_>>,
-    ) -> Filled {
-        let text = str::from_utf8(bytes).map_err(|cause| format!("it is not JSON: {cause}"))?;
-        let encoded = schema.encode(id, None, text).map_err(|error| error.0)?;
-        let (frame, mut values) =
-            (Frame::parse(None, &encoded).map_err(|cause| cause.to_string())?, Vec::new());
-        let fault = self.fill_registered(columns, (part, id, schema), Some(frame), &encoded, &mut values)?;
-        for (at, value) in values.into_iter().enumerate().filter(|it| it.1 != Value::Null) {
-            set(row, at, value.into_owned());
-        }
-        Ok(fault)
+        known.fill(view, &mut self.runs, moment, decoded, row)
     }
 }
 
 impl Known {
-    fn new(typed: Typed, origin: Origin, is_open: bool) -> Self {
-        Self { typed, origin, is_open, mappings: [None, None] }
+    /// Also returns its size.
+    fn new(
+        typed: Result<Typed, SchemaError>,
+        origin: Origin,
+        is_json: bool,
+    ) -> (Result<Self, String>, usize) {
+        let size_bytes =
+            TYPE_BYTES + typed.as_ref().map_or_else(|error| error.0.len(), |it| shape_bytes(&it.shape));
+        let known = typed.map(|typed| {
+            let is_open = is_json && matches!(typed.shape, Shape::Struct(_));
+            Self { typed, origin, is_open, mappings: [None, None] }
+        });
+        (known.map_err(|error| error.0), size_bytes)
     }
 
     fn fill<'a>(
         &mut self,
-        columns: &mut Columns,
-        changes: &mut Changes,
-        decoded: Decoded<'a>,
+        view: &mut View,
+        runs: &mut Runs,
+        moment: Moment,
+        Decoded { value, extra, fault }: Decoded<'a>,
         row: &mut Vec<Value<'a>>,
     ) -> Filled {
-        let Decoded { value, extra, fault } = decoded;
+        let (shape, origin) = (&self.typed.shape, &mut self.origin);
+        let (is_null, members) = match (value, shape) {
+            (Value::Struct(members), Shape::Struct(_)) => (false, members),
+            (_, Shape::Struct(_)) => (true, Vec::new()),
+            (value, _) => (false, vec![value]),
+        };
         // `kafka_key` has all of a key.
-        let needs_extra = self.origin.part == Part::Value && (extra.is_some() || self.is_open);
-        let (shape, origin) = (&self.typed.shape, self.origin);
+        let needs_extra = origin.part == Part::Value && (extra.is_some() || self.is_open);
         let slot = &mut self.mappings[usize::from(needs_extra)];
-        slot.take_if(|it| it.0 != changes.count);
-        let (_, mapping) = slot.get_or_insert_with(|| {
-            let mapping = map(columns, origin, shape, needs_extra).map(|(next, mapping)| {
-                changes.count += u64::from(next != *columns);
-                changes.is_blocked = mapping.is_blocked;
-                *columns = next;
-                mapping
-            });
-            (changes.count, mapping)
+        slot.take_if(|it| it.version != view.version);
+        let is_exceeded =
+            |it: &mut Mapped| it.mapping.as_ref().is_ok_and(|it| it.placement.is_exceeded(&members));
+        if slot.take_if(is_exceeded).is_some() && origin.is_embedded {
+            origin.order = origin.order.max(moment.ms);
+        }
+        let Mapped { serial, mapping, .. } = slot.get_or_insert_with(|| {
+            let mapping = map(view, *origin, shape, &members, needs_extra);
+            runs.mapping_count += 1;
+            Mapped { serial: runs.mapping_count, version: view.version, mapping }
         });
         let mapping = mapping.as_ref().map_err(String::clone)?;
-        let members = match (value, shape) {
-            (Value::Struct(members), Shape::Struct(_)) => members,
-            (_, Shape::Struct(_)) => return Ok(fault),
-            (value, _) => vec![value],
-        };
+        let run = (*serial, moment.partition, extra.is_some());
+        if std::mem::replace(&mut runs.last[usize::from(origin.part == Part::Value)], run) != run {
+            view.note(&mapping.roll, moment, extra.is_some());
+        }
+        if is_null {
+            return Ok(fault);
+        }
         let mut placing = Placing::new(fault, extra.is_some());
         placing.place(&mapping.placement, members, row)?;
         if let Some((at, extra)) = mapping.extra.zip(extra).filter(|_| needs_extra) {
@@ -214,22 +231,27 @@ impl Known {
 
 /// A key or a value without fields gets one column.
 fn map(
-    columns: &Columns,
+    view: &mut View,
     origin: Origin,
     shape: &Shape,
+    values: &[Value<'_>],
     needs_extra: bool,
-) -> Result<(Columns, Mapping), String> {
+) -> Result<Mapping, String> {
     if let Shape::Struct(members) = shape {
-        return evolve(columns, origin, members, needs_extra);
+        return view.map(origin, members, values, needs_extra);
     }
     let name = if origin.part == Part::Key { "key" } else { "value" }.to_owned();
     let only = Member { name, aliases: Vec::new(), number: None, default: None, shape: shape.clone() };
-    evolve(columns, origin, &Members::new(vec![only]), needs_extra)
+    view.map(origin, &Members::new(vec![only]), values, needs_extra)
 }
 
-fn cached<K: Ord, V>(cache: &mut BTreeMap<K, V>, key: K, create: impl FnOnce() -> V) -> &mut V {
-    if CACHED_MAX <= cache.len() && !cache.contains_key(&key) {
-        cache.clear();
-    }
-    cache.entry(key).or_insert_with(create)
+fn shape_bytes(shape: &Shape) -> usize {
+    TYPE_BYTES
+        + match shape {
+            Shape::Scalar(_) => 0,
+            Shape::List(inner) | Shape::Map(_, inner) => shape_bytes(inner),
+            Shape::Struct(members) | Shape::Union(members) => {
+                members.all.iter().map(|it| it.name.len() + shape_bytes(&it.shape)).sum()
+            }
+        }
 }

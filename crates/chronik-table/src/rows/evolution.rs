@@ -1,44 +1,41 @@
-//! Matches the fields of a schema with columns, and adds, widens and renames columns. A column never moves.
+//! Adds, widens, replaces and renames columns, so that they hold the fields of a schema. No column changes its position.
 
 use std::collections::BTreeMap;
 
 use chronik_schema::{Member, Members, Scalar, Shape, Typing};
 
+use super::blank::{Form, Held, empty_object};
+use super::matching::is_encoded;
+use super::names::{self, RESERVED};
 use super::plan::{Placement, Plan};
+use super::presence::{Presences, Roll};
 use super::sources::{Source, Sources, sources};
 use super::types::{Cast, column_type, joined, promoted, value_type};
-use super::{EXTRA, names, optional, required};
-use crate::{Columns, Field, Part, Type};
+use super::{EXTRA, optional, required};
+use crate::{Columns, Field, Part, Type, Value};
 
 /// The columns of a table, including nested ones.
 const COLUMNS_MAX: usize = 4_000;
 /// The size of [`Columns::sources`], which every version of the table repeats.
 const SOURCES_BYTES_MAX: usize = 1 << 20;
-/// Iceberg refuses a column with the name of a partition field, and Spark one with that of a metadata column.
-const RESERVED: [&str; 14] = [
-    EXTRA,
-    "kafka_timestamp_day",
-    "kafka_timestamp_hour",
-    "_change_ordinal",
-    "_change_type",
-    "_commit_snapshot_id",
-    "_deleted",
-    "_file",
-    "_last_updated_sequence_number",
-    "_metadata",
-    "_partition",
-    "_pos",
-    "_row_id",
-    "_spec_id",
-];
+/// Every document of MongoDB has this field. Their schemas are derived from their values.
+const DOCUMENT_ID: &str = "_id";
 
 /// Where the values of one schema go.
 pub(super) struct Mapping {
     pub(super) placement: Placement,
     /// The position of `kafka_extra`.
     pub(super) extra: Option<usize>,
-    /// Whether it is unusable, because a [`Rewrite`](super::Rewrite) has to replace a column first.
+    pub(super) roll: Roll,
+}
+
+/// The result of [`evolve`].
+pub(super) struct Evolved {
+    pub(super) columns: Columns,
+    pub(super) mapping: Mapping,
+    /// Whether the mapping is unusable, because a [`Rewrite`](super::Rewrite) has to replace a column first.
     pub(super) is_blocked: bool,
+    pub(super) outdates_mappings: bool,
 }
 
 /// Where a schema comes from.
@@ -50,24 +47,29 @@ pub(super) struct Origin {
     pub(super) order: i64,
 }
 
-/// The columns that also hold the fields of a schema.
+/// The columns that also hold the fields of a schema, and the values that one record has for them.
 pub(super) fn evolve(
     columns: &Columns,
+    presences: &Presences,
     origin: Origin,
-    members: &Members,
+    (members, values): (&Members, &[Value<'_>]),
     needs_extra: bool,
-) -> Result<(Columns, Mapping), String> {
+) -> Result<Evolved, String> {
+    let mut former = sources(columns)?;
     let mut evolution = Evolution {
         is_key: origin.part == Part::Key,
         is_embedded: origin.is_embedded,
         schema: origin.order,
         typing: columns.typing,
+        tracks_fields: columns.tracks_fields,
         next_schema_id: columns.schema_id.saturating_add(1),
-        sources: sources(columns)?,
+        sources: former.clone(),
+        presences,
+        roll: Roll::default(),
         last_id: columns.last_field_id,
     };
     let mut fields = columns.fields.to_vec();
-    let placement = evolution.merge_struct(&mut fields, members, &RESERVED);
+    let placement = evolution.merge_struct(&mut fields, members, &[values], &RESERVED);
     let mut extra = fields.iter().position(|field| field.name == EXTRA);
     if needs_extra && extra.is_none() {
         extra = Some(fields.len());
@@ -79,31 +81,50 @@ pub(super) fn evolve(
             "the table would exceed the limit of {COLUMNS_MAX} columns or {SOURCES_BYTES_MAX} bytes of names; use another topic for this schema"
         ));
     }
-    let next = Columns { sources, last_field_id: evolution.last_id, ..columns.clone() };
-    let is_blocked = evolution.sources.values().any(|it| it.replaces.is_some());
-    Ok((next.with_fields(fields), Mapping { placement, extra, is_blocked }))
+    // Only defaults make a mapping depend on the order of other schemas.
+    for (id, source) in former.iter_mut().filter(|(_, it)| it.default.is_none()) {
+        if let Some(next) = evolution.sources.get(id) {
+            (source.schema, source.embedded_ms) = (next.schema, next.embedded_ms);
+        }
+    }
+    let is_tracked = columns.tracks_fields && members.position(DOCUMENT_ID).is_none();
+    let roll = if is_tracked { evolution.roll } else { Roll::default() };
+    Ok(Evolved {
+        outdates_mappings: former != evolution.sources || *fields != *columns.fields,
+        is_blocked: evolution.sources.values().any(|it| it.replaces.is_some()),
+        columns: Columns { sources, last_field_id: evolution.last_id, ..columns.clone() }.with_fields(fields),
+        mapping: Mapping { placement, extra, roll },
+    })
 }
 
-struct Evolution {
-    is_key: bool,
+pub(super) struct Evolution<'a> {
+    pub(super) is_key: bool,
     is_embedded: bool,
-    schema: i64,
-    typing: Typing,
+    pub(super) schema: i64,
+    pub(super) typing: Typing,
+    pub(super) tracks_fields: bool,
     /// The table's schema id if its fields change.
     next_schema_id: i32,
-    sources: Sources,
+    pub(super) sources: Sources,
+    pub(super) presences: &'a Presences,
+    roll: Roll,
     last_id: i32,
 }
 
-impl Evolution {
+/// A struct in a schema.
+#[derive(Clone, Copy)]
+struct Record<'a> {
+    members: &'a Members,
+    /// As in [`Source::record`].
+    name: u32,
+    /// Whether the earlier rows get the defaults of its new fields.
+    fills: bool,
+}
+
+impl Evolution<'_> {
     fn next_id(&mut self) -> i32 {
         self.last_id = self.last_id.saturating_add(1);
         self.last_id
-    }
-
-    /// The source of a column, if this part of the records fills it.
-    fn source(&self, field: &Field) -> Option<&Source> {
-        self.sources.get(&field.id).filter(|it| it.is_key == self.is_key)
     }
 
     /// A column for a shape. Its structs have no fields until they are merged.
@@ -120,28 +141,53 @@ impl Evolution {
         optional(id, name, kind)
     }
 
-    /// Adds a column for a member. With `fills`, the earlier rows are to get its default.
-    fn add(
-        &mut self,
-        fields: &mut Vec<Field>,
-        member: &Member,
-        record: u32,
-        fills: bool,
-        is_retyped: bool,
-    ) -> usize {
+    /// Adds a column for a member, and returns its position.
+    fn add(&mut self, fields: &mut Vec<Field>, member: &Member, record: Record<'_>) -> usize {
+        // The earlier rows have a value for a field whose type has changed.
+        let is_column = |it: &Field| {
+            self.source(it)
+                .is_some_and(|own| self.rank((it.id, own), fields, member, record.members).is_some())
+        };
+        let mut default = member.default.clone().filter(|_| !fields.iter().any(is_column));
         let field = self.create("", &member.shape);
-        let mut default = member.default.clone().filter(|_| !is_retyped);
         if let Some((scalar, default)) = innermost(&member.shape).zip(default.as_mut())
             && let Some(cast) = Cast::new(&value_type(scalar), field.innermost())
         {
             cast.apply(default, &mut None);
         }
-        let (is_key, fills) = (self.is_key, fills && default.is_some());
-        let missing_below = fills.then_some(self.next_schema_id);
-        self.sources
-            .insert(field.id, Source { record, is_key, default, missing_below, fills, ..Source::default() });
+        let fills = record.fills && default.is_some();
+        let source = Source {
+            record: record.name,
+            is_key: self.is_key,
+            held: if self.tracks_fields && default.is_none() { Held::Nulls } else { Held::Values },
+            default,
+            missing_below: fills.then_some(self.next_schema_id),
+            fills,
+            ..Source::default()
+        };
+        self.sources.insert(field.id, source);
         fields.push(field);
         fields.len() - 1
+    }
+
+    /// Gives the last column the place of the one at `at`, which has had no value. A rewrite copies its empty containers.
+    fn replace_blank(&mut self, fields: &mut Vec<Field>, at: usize) {
+        let former = fields.swap_remove(at);
+        let blank = self.sources.remove(&former.id).unwrap_or_default();
+        self.forget(former.children());
+        let source = self.sources.entry(fields[at].id).or_default();
+        (source.held, source.first_id) = (source.held.max(blank.held), Some(blank.field(former.id)));
+        if blank.held == Held::Empties {
+            source.copies = blank.copies.into_iter().chain([former.id]).collect();
+            source.missing_below = Some(self.next_schema_id);
+        }
+    }
+
+    fn forget(&mut self, fields: &[Field]) {
+        for field in fields {
+            self.sources.remove(&field.id);
+            self.forget(field.children());
+        }
     }
 
     /// Makes a column hold the values of a member too. If Iceberg cannot promote it, this returns its replacement.
@@ -163,21 +209,26 @@ impl Evolution {
         let mut replacement = self.create("", &member.shape);
         *replacement.innermost_mut() = wider;
         (source.missing_below, source.replaces) = (Some(self.next_schema_id), Some(field.id));
+        source.first_id = self.tracks_fields.then(|| source.field(field.id));
         self.sources.insert(replacement.id, source);
         Some(replacement)
     }
 
-    /// Extends the structs in a type that [fits](Self::fits) the shape.
-    fn merge(&mut self, kind: &mut Type, shape: &Shape) -> Plan {
+    /// Extends the structs in a type that fits the shape. `values` are those of the record.
+    fn merge(&mut self, kind: &mut Type, shape: &Shape, values: &[&Value<'_>]) -> Plan {
+        let items = || values.iter().flat_map(|it| super::plan::items(it)).collect::<Vec<_>>();
         match (kind, shape) {
             (Type::Struct(fields), Shape::Struct(members) | Shape::Union(members)) => {
-                Plan::Struct(self.merge_struct(fields, members, &[]))
+                let structs = values
+                    .iter()
+                    .filter_map(|it| if let Value::Struct(it) = it { Some(&**it) } else { None });
+                Plan::Struct(self.merge_struct(fields, members, &structs.collect::<Vec<_>>(), &[]))
             }
             (Type::List(element), Shape::List(shape)) => {
-                Plan::Each(self.merge(&mut element.kind, shape).into(), element.count())
+                Plan::Each(self.merge(&mut element.kind, shape, &items()).into(), element.count())
             }
             (Type::Map(entry), Shape::Map(_, shape)) => {
-                Plan::Each(self.merge(&mut entry[1].kind, shape).into(), 1 + entry[1].count())
+                Plan::Each(self.merge(&mut entry[1].kind, shape, &items()).into(), 1 + entry[1].count())
             }
             (kind, shape) => innermost(shape)
                 .and_then(|it| Cast::new(&value_type(it), kind))
@@ -185,26 +236,54 @@ impl Evolution {
         }
     }
 
-    fn merge_struct(&mut self, fields: &mut Vec<Field>, members: &Members, reserved: &[&str]) -> Placement {
+    /// `structs` are the record's values of this struct.
+    fn merge_struct(
+        &mut self,
+        fields: &mut Vec<Field>,
+        members: &Members,
+        structs: &[&[Value<'_>]],
+        reserved: &[&str],
+    ) -> Placement {
         let is_declared = self.typing == Typing::Declared;
-        let record = if is_declared { chronik_types::crc32c(members.record.as_bytes()) } else { 0 };
+        let name = if is_declared { chronik_types::crc32c(members.record.as_bytes()) } else { 0 };
         // A default applies to the earlier rows only if all of them are from earlier versions of this record.
         let mut earlier = fields.iter().filter_map(|it| self.source(it)).peekable();
         let fills = earlier.peek().is_some()
             && earlier
-                .all(|it| it.record == record && !it.is_shared && it.newest(self.is_embedded) <= self.schema);
-        let (mut placement, mut wanted) = (Placement::default(), BTreeMap::new());
-        for (member, found) in members.all.iter().zip(self.find(fields, members)) {
-            let at = found.unwrap_or_else(|| {
-                // The earlier rows have a value for a field whose type has changed.
-                let is_retyped = member.default.is_some()
-                    && fields
-                        .iter()
-                        .filter_map(|it| self.source(it))
-                        .any(|it| self.rank(it, member, members).is_some());
-                self.add(fields, member, record, fills, is_retyped)
-            });
-            if self.track(fields, at, found.is_none(), member, (members, record)) {
+                .all(|it| it.record == name && !it.is_shared && it.newest(self.is_embedded) <= self.schema);
+        let (record, found) = (Record { members, name, fills }, self.find(fields, members));
+        let (mut placement, mut wanted, mut claims) = (Placement::default(), BTreeMap::new(), Vec::new());
+        for (index, member) in members.all.iter().enumerate() {
+            let values: Vec<_> = structs.iter().filter_map(|it| it.get(index)).collect();
+            let form = Form::of_shape(&member.shape);
+            let held = values.iter().map(|it| form.held(it)).max().unwrap_or(Held::Nulls);
+            // The column that has the field's name, but another type.
+            let named = (self.tracks_fields && found[index].is_none())
+                .then(|| self.named_column(fields, &member.name).filter(|at| !found.contains(&Some(*at))))
+                .flatten()
+                .map(|at| (at, &self.sources[&fields[at].id]))
+                .map(|(at, it)| (at, it.held, Form::of_column(&fields[at].kind, it.encoded)));
+            if let Some((at, _, column)) = named.filter(|it| held <= form.held_by(it.2)) {
+                let source = self.sources.entry(fields[at].id).or_default();
+                source.held = source.held.max(held);
+                let plan = empty_object(&fields[at].kind).map_or(Plan::Keep, Plan::Empty);
+                placement.push(at, plan, form, source.held.min(form.held_by(column)));
+                continue;
+            }
+            let mut at = found[index].unwrap_or_else(|| self.add(fields, member, record));
+            let mut is_first = found[index].is_none();
+            if let Some((blank, ..)) = named.filter(|(_, held, column)| *held <= column.held_by(form)) {
+                self.replace_blank(fields, blank);
+                at = blank;
+            }
+            let source = self.sources.entry(fields[at].id).or_default();
+            is_first = held == Held::Values && (is_first || source.held < held);
+            source.held = source.held.max(held);
+            let (held, is_newer) = (source.held, !self.is_embedded && source.schema < self.schema);
+            if self.tracks_fields && held == Held::Values && (is_first || is_newer) {
+                claims.push((at, member, (!is_first).then_some(source.schema)));
+            }
+            if self.track(fields, at, found[index].is_none(), member, record) {
                 let is_taken =
                     |it: &Field| self.source(it).is_none() && it.name.eq_ignore_ascii_case(&member.name);
                 let prefix = if self.is_key && fields.iter().any(is_taken) { "key_" } else { "" };
@@ -214,21 +293,54 @@ impl Evolution {
                 wanted.insert(fields.len(), member.name.clone());
                 fields.push(replacement);
             }
-            placement.slots.push((at, self.merge(&mut fields[at].kind, &member.shape)));
+            placement.push(at, self.merge(&mut fields[at].kind, &member.shape, &values), form, held);
         }
-        names::assign(fields, &wanted, reserved);
-        let mut missing: BTreeMap<_, _> = fields.iter().enumerate().collect();
-        placement.slots.iter().for_each(|(at, _)| _ = missing.remove(at));
-        for (at, field) in missing {
-            // A later schema has dropped the field, and one that has it under its name has changed its type.
-            let source = self.source(field).filter(|it| {
-                it.record == record
-                    && self.schema <= it.newest(self.is_embedded)
-                    && members.position(&it.name).is_none()
-            });
-            placement.defaults.extend(source.and_then(|it| Some((at, it.default.clone()?))));
+        names::assign(fields, &Vec::from_iter(wanted), reserved);
+        for (at, member, last_schema) in claims {
+            self.claim_name(fields, (at, last_schema), member, record, reserved);
         }
+        self.merge_missing(fields, record, &mut placement);
         placement
+    }
+
+    /// Gives a field's name to the column at `at` if it is the newest with values. It has just got its first, or a new schema
+    /// uses it again after `last_schema`. Records that merely alternate between types move no name.
+    fn claim_name(
+        &self,
+        fields: &mut [Field],
+        (at, last_schema): (usize, Option<i64>),
+        member: &Member,
+        record: Record<'_>,
+        reserved: &[&str],
+    ) {
+        let Some(named) = self.named_column(fields, &member.name).filter(|it| *it != at) else { return };
+        let holder = &self.sources[&fields[named].id];
+        let newest = holder.newest(self.is_embedded);
+        if holder.held < Held::Values
+            || holder.record == record.name && last_schema < Some(newest) && newest <= self.schema
+        {
+            let name = fields[named].name.clone();
+            names::assign(fields, &[(at, name.clone()), (named, name)], reserved);
+        }
+    }
+
+    /// Notes which fields of a record its schema has, and finds the defaults of the others.
+    fn merge_missing(&mut self, fields: &[Field], record: Record<'_>, placement: &mut Placement) {
+        let mut is_placed = vec![false; fields.len()];
+        placement.slots.iter().for_each(|(at, _)| is_placed[*at] = true);
+        for (at, field) in fields.iter().enumerate() {
+            let source = self.sources.get(&field.id).filter(|it| it.is_key == self.is_key);
+            let Some(source) = source.filter(|it| it.record == record.name) else { continue };
+            if is_placed[at] {
+                self.roll.present.push(source.field(field.id));
+            } else if record.members.position(&source.name).is_none() {
+                // A member of this name would have changed its type. A later schema has dropped the field.
+                self.roll.absent.push(source.field(field.id));
+                let default =
+                    source.default.clone().filter(|_| self.schema <= source.newest(self.is_embedded));
+                placement.defaults.extend(default.map(|it| (at, it)));
+            }
+        }
     }
 
     /// Updates the source of a member's column, and returns whether the column needs a name.
@@ -238,7 +350,7 @@ impl Evolution {
         at: usize,
         is_new: bool,
         member: &Member,
-        (members, record): (&Members, u32),
+        Record { members, name: record, .. }: Record<'_>,
     ) -> bool {
         // An alias means nothing if it is the name of another field or column.
         let is_column = |name: &str| fields.iter().filter_map(|it| self.source(it)).any(|it| it.name == name);
@@ -251,7 +363,9 @@ impl Evolution {
         for alias in aliases {
             source.former.entry(alias.clone()).or_insert(self.schema);
         }
-        source.numbers.extend(member.number.map(|number| (members.message.clone(), number)));
+        if source.schema <= self.schema || !source.numbers.contains_key(&members.message) {
+            source.numbers.extend(member.number.map(|number| (members.message.clone(), number)));
+        }
         // One message does not rename a column that it shares with others.
         let is_renamed = source.newest(self.is_embedded) < self.schema
             && source.name != member.name
@@ -267,59 +381,6 @@ impl Evolution {
         source.is_shared |= source.record != record;
         is_new || is_renamed
     }
-
-    /// The position of each member's column. No two members get the same.
-    fn find(&self, fields: &[Field], members: &Members) -> Vec<Option<usize>> {
-        let mut matches = Vec::new();
-        for (at, field) in fields.iter().enumerate() {
-            let Some(source) = self.source(field) else { continue };
-            for (index, member) in members.all.iter().enumerate() {
-                if let Some(rank) = self.rank(source, member, members)
-                    && source.encoded == is_encoded(&member.shape)
-                    && self.fits(&field.kind, source, &member.shape)
-                {
-                    matches.push((rank, at, index));
-                }
-            }
-        }
-        matches.sort_unstable();
-        let (mut found, mut is_taken) = (vec![None; members.all.len()], vec![false; fields.len()]);
-        for (_, at, index) in matches {
-            if found[index].is_none() && !is_taken[at] {
-                (found[index], is_taken[at]) = (Some(at), true);
-            }
-        }
-        found
-    }
-
-    /// Whether a member is the field of a column. The lowest rank wins.
-    fn rank(&self, source: &Source, member: &Member, members: &Members) -> Option<u8> {
-        if let Some(number) = source.numbers.get(&members.message) {
-            return (member.number == Some(*number)).then_some(0);
-        }
-        let is_before_rename = source.former.get(&member.name).is_some_and(|until| self.schema < *until);
-        if is_before_rename && members.position(&source.name).is_none() {
-            Some(1)
-        } else if source.name == member.name {
-            Some(2)
-        } else if member.aliases.contains(&source.name) {
-            Some(3)
-        } else {
-            member.aliases.iter().any(|alias| source.former.contains_key(alias)).then_some(4)
-        }
-    }
-
-    fn fits(&self, kind: &Type, source: &Source, shape: &Shape) -> bool {
-        match (kind, shape) {
-            (Type::Struct(_), Shape::Struct(_) | Shape::Union(_)) => true,
-            (Type::List(element), Shape::List(shape)) => self.fits(&element.kind, source, shape),
-            (Type::Map(entry), Shape::Map(key, shape)) => {
-                entry[0].kind == value_type(*key) && self.fits(&entry[1].kind, source, shape)
-            }
-            (_, Shape::Scalar(scalar)) => joined(kind, source.has_numbers, *scalar, self.typing).is_some(),
-            _ => false,
-        }
-    }
 }
 
 /// The scalar within all lists and maps.
@@ -328,13 +389,5 @@ fn innermost(shape: &Shape) -> Option<Scalar> {
         Shape::Scalar(scalar) => Some(*scalar),
         Shape::Struct(_) | Shape::Union(_) => None,
         Shape::List(inner) | Shape::Map(_, inner) => innermost(inner),
-    }
-}
-
-fn is_encoded(shape: &Shape) -> bool {
-    match shape {
-        Shape::Scalar(Scalar::Json) | Shape::Union(_) => true,
-        Shape::Scalar(_) | Shape::Struct(_) => false,
-        Shape::List(inner) | Shape::Map(_, inner) => is_encoded(inner),
     }
 }

@@ -1,10 +1,16 @@
 //! Converts records to rows.
 
+mod blank;
+mod cache;
 mod decoder;
 mod evolution;
+mod matching;
 mod names;
 mod plan;
+mod presence;
+mod retired;
 mod rewrite;
+mod shared;
 mod sources;
 mod types;
 
@@ -17,8 +23,11 @@ use chronik_schema::limits::TIMESTAMPS_US;
 use chronik_types::TimestampMs;
 
 use self::decoder::Decoder;
+pub use self::presence::Presences;
+pub(crate) use self::retired::{retired, without_expired};
 pub use self::rewrite::{Rewrite, Upgrade};
-pub(crate) use self::sources::{split_fields, widened_key};
+use self::shared::View;
+pub(crate) use self::sources::{returned_fields, split_fields, widened_key};
 use crate::{Columns, Field, Mode, Part, Schemas, TableError, Type, Typing, Value, field_id};
 
 /// The number of the columns that every table has.
@@ -61,7 +70,14 @@ pub fn initial_columns(mode: Mode, typing: Typing, former: Option<&Columns>) -> 
         fields.push(optional(last_field_id, "value", Type::String));
     }
     let schema_id = former.map_or(0, |former| former.schema_id.saturating_add(1));
-    Columns { schema_id, fields: fields.into(), last_field_id, sources: String::new(), typing }
+    Columns {
+        schema_id,
+        fields: fields.into(),
+        last_field_id,
+        sources: String::new(),
+        typing,
+        tracks_fields: false,
+    }
 }
 
 /// The row of a record.
@@ -77,16 +93,24 @@ pub struct Row<'a> {
     pub is_undecoded: bool,
 }
 
-/// Converts the records of one commit.
+/// Converts the records of one commit on one thread.
 pub struct Converter {
     mode: Mode,
-    columns: Columns,
+    view: View,
+    schemas: Option<Arc<dyn Schemas>>,
+    cache_bytes: usize,
     decoder: Option<Decoder>,
 }
 
 impl Converter {
-    /// `schemas` is present in the mode `schema`. Fails if the columns' sources are unreadable.
-    pub fn new(mode: Mode, columns: Columns, schemas: Option<Arc<dyn Schemas>>) -> Result<Self, TableError> {
+    /// `schemas` is present in the mode `schema`, which caches up to `cache_bytes` of them. Fails if the columns' sources are
+    /// unreadable.
+    pub fn new(
+        mode: Mode,
+        (columns, presences): (Columns, Presences),
+        schemas: Option<Arc<dyn Schemas>>,
+        cache_bytes: usize,
+    ) -> Result<Self, TableError> {
         sources::sources(&columns).map_err(|cause| TableError::Unreadable {
             name: "the table's metadata".to_owned(),
             cause: format!("the sources of its columns are invalid: {cause}"),
@@ -94,44 +118,28 @@ impl Converter {
         if mode == Mode::Schema && schemas.is_none() {
             return Err(TableError::Registry("the mode `schema` needs the schema registry".to_owned()));
         }
-        Ok(Self { mode, columns, decoder: schemas.map(Decoder::new) })
+        Ok(Self { mode, view: View::new(columns, presences), schemas, cache_bytes, decoder: None })
+    }
+
+    /// A converter for another thread. Both change the same columns.
+    #[must_use]
+    pub fn share(&self) -> Self {
+        Self { view: self.view.clone(), schemas: self.schemas.clone(), decoder: None, ..*self }
     }
 
     /// Makes a tombstone of a record whose value is Connect's null, as Debezium's `ExtractNewRecordState` sends for a deletion.
     pub fn normalize<'a>(&self, record: &Record<'a>) -> Record<'a> {
-        let has_envelopes = self.mode == Mode::Schema && self.columns.typing == Typing::Declared;
+        let has_envelopes = self.mode == Mode::Schema && self.view.columns.typing == Typing::Declared;
         Record { value: record.value.filter(|it| !(has_envelopes && Envelope::is_null(it))), ..*record }
     }
 
     /// The row of a record. It matches the columns as they are after this call, unless that [blocks](Self::is_blocked).
     pub fn row<'a>(&mut self, partition: i32, record: &Record<'a>) -> Row<'a> {
         let binary = |bytes: Option<&'a [u8]>| bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into()));
-        let mut values = Vec::with_capacity(self.columns.fields.len());
+        let mut values = Vec::with_capacity(self.view.columns.fields.len());
         values.resize_with(KAFKA_COLUMNS, Value::default);
-        let mut filled = match (record.value, self.mode, &mut self.decoder) {
-            _ if record.headers.iter().nth(HEADERS_MAX).is_some() => Err(format!(
-                "the record exceeds the limit of {HEADERS_MAX} headers; its row has only the first ones"
-            )),
-            (Some(bytes), Mode::Text, _) => push_text(bytes, &mut values).map(|()| None),
-            (Some(bytes), Mode::Schema, Some(decoder)) => {
-                decoder.fill(&mut self.columns, Part::Value, record, bytes, &mut values)
-            }
-            _ => Ok(None),
-        };
+        let filled = self.fill(partition, record, &mut values);
         let is_undecoded = filled.is_err();
-        if is_undecoded {
-            values.truncate(KAFKA_COLUMNS);
-        }
-        // A value's fields choose their names first. Most keys have no schema, so a failure is no error.
-        if let (Some(key), Some(decoder), Typing::Declared) =
-            (record.key, &mut self.decoder, self.columns.typing)
-            && self.mode == Mode::Schema
-            && !self.columns.sources.is_empty()
-            && let Ok(Some(fault)) = decoder.fill(&mut self.columns, Part::Key, record, key, &mut values)
-            && let Ok(first @ None) = &mut filled
-        {
-            *first = Some(format!("in the key, {fault}"));
-        }
         let error = filled.map_or_else(Some, |fault| fault.map(|it| format!("{PARTIAL_ERROR}{it}")));
         let is_invalid = error.is_some();
         let timestamp_us = Some(record.timestamp.0.saturating_mul(1_000))
@@ -151,14 +159,64 @@ impl Converter {
         Row { values, timestamp_us, is_invalid, is_undecoded }
     }
 
-    /// Whether the last record needs a wider column. Its row is unusable, and none may follow before a [`Rewrite`].
-    pub fn is_blocked(&self) -> bool {
-        self.decoder.as_ref().is_some_and(Decoder::is_blocked)
+    /// Adds the columns of a record's value and key. Returns why some of the value's are null, or why all are.
+    fn fill<'a>(
+        &mut self,
+        partition: i32,
+        record: &Record<'a>,
+        values: &mut Vec<Value<'a>>,
+    ) -> Result<Option<String>, String> {
+        let Self { mode, view, schemas, cache_bytes, decoder } = self;
+        let mut decoder = schemas
+            .as_ref()
+            .filter(|_| *mode == Mode::Schema)
+            .map(|schemas| decoder.get_or_insert_with(|| Decoder::new(Arc::clone(schemas), *cache_bytes)));
+        loop {
+            view.refresh();
+            let mut filled = match (record.value, *mode, &mut decoder) {
+                _ if record.headers.iter().nth(HEADERS_MAX).is_some() => Err(format!(
+                    "the record exceeds the limit of {HEADERS_MAX} headers; its row has only the first ones"
+                )),
+                (Some(bytes), Mode::Text, _) => push_text(bytes, values).map(|()| None),
+                (Some(bytes), _, Some(decoder)) => {
+                    decoder.fill(view, (Part::Value, partition), record, bytes, values)
+                }
+                _ => Ok(None),
+            };
+            if filled.is_err() {
+                values.truncate(KAFKA_COLUMNS);
+            }
+            // A value's fields choose their names first. Most keys have no schema, so a failure is no error.
+            let version = view.version;
+            if let (Some(key), Some(decoder), Typing::Declared) =
+                (record.key, &mut decoder, view.columns.typing)
+                && !view.columns.sources.is_empty()
+                && let Ok(Some(fault)) = decoder.fill(view, (Part::Key, partition), record, key, values)
+                && let Ok(first @ None) = &mut filled
+            {
+                *first = Some(format!("in the key, {fault}"));
+            }
+            // With the key's changes, the view gets those that other threads have made to the value's columns.
+            if version == view.version {
+                return filled;
+            }
+            values.truncate(KAFKA_COLUMNS);
+        }
     }
 
-    /// The columns of all rows so far. Their sources can change while their schema id stays.
+    /// Whether a record needs a wider column. The last row is unusable, and none may follow before a [`Rewrite`].
+    pub fn is_blocked(&self) -> bool {
+        self.view.is_blocked
+    }
+
+    /// The columns of the last row. Their sources can change while their schema id stays.
     pub fn columns(&self) -> &Columns {
-        &self.columns
+        &self.view.columns
+    }
+
+    /// The columns of all rows of all threads so far, and when their records have had each field.
+    pub fn latest(&self) -> (Columns, Presences) {
+        self.view.latest()
     }
 }
 

@@ -1,15 +1,38 @@
 //! Column names that every reader can tell apart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::EXTRA;
 use crate::{Field, Type};
+
+/// Iceberg refuses a column with the name of a partition field, and Spark one with that of a metadata column.
+pub(super) const RESERVED: [&str; 14] = [
+    EXTRA,
+    "kafka_timestamp_day",
+    "kafka_timestamp_hour",
+    "_change_ordinal",
+    "_change_type",
+    "_commit_snapshot_id",
+    "_deleted",
+    "_file",
+    "_last_updated_sequence_number",
+    "_metadata",
+    "_partition",
+    "_pos",
+    "_row_id",
+    "_spec_id",
+];
 
 /// The names of a struct's fields without case, and whether each field has parts.
 struct Taken(BTreeMap<String, bool>);
 
-/// Names the fields at the given positions after their sources. The other fields keep their names.
-pub(super) fn assign(fields: &mut [Field], wanted: &BTreeMap<usize, String>, reserved: &[&str]) {
-    let kept = fields.iter().enumerate().filter(|(at, _)| !wanted.contains_key(at));
+/// Gives the fields at these positions their wanted names, in this order. The other fields keep their names.
+pub(super) fn assign(fields: &mut [Field], wanted: &[(usize, String)], reserved: &[&str]) {
+    if wanted.is_empty() {
+        return;
+    }
+    let renamed: BTreeSet<_> = wanted.iter().map(|it| it.0).collect();
+    let kept = fields.iter().enumerate().filter(|(at, _)| !renamed.contains(at));
     let kept = kept.map(|(_, field)| (fold(&field.name), has_parts(field)));
     let mut taken = Taken(kept.chain(reserved.iter().map(|name| (fold(name), false))).collect());
     let mut colliding = Vec::new();

@@ -1,5 +1,6 @@
 //! Moves the parts of a decoded value to their columns.
 
+use super::blank::{Form, Held};
 use super::types::Cast;
 use crate::Value;
 
@@ -11,6 +12,8 @@ pub(super) enum Plan {
     Keep,
     /// The column has another type.
     Cast(Cast),
+    /// The value is null or an empty object, and its column has another type, with this empty object.
+    Empty(Value<'static>),
     Struct(Placement),
     /// The plan of a list's elements or a map's values, and the number of their columns.
     Each(Box<Plan>, usize),
@@ -23,6 +26,52 @@ pub(super) struct Placement {
     pub(super) slots: Vec<(usize, Plan)>,
     /// The position and the default of each column that a later schema has added.
     pub(super) defaults: Vec<(usize, Value<'static>)>,
+    /// The members that this is not valid for if they exceed a limit, or if a member within them does.
+    limits: Vec<(usize, Form, Held)>,
+}
+
+impl Placement {
+    /// Adds the next member, whose values may be at most `limit`.
+    pub(super) fn push(&mut self, at: usize, plan: Plan, form: Form, limit: Held) {
+        if limit < Held::Values || plan.has_limits() {
+            self.limits.push((self.slots.len(), form, limit));
+        }
+        self.slots.push((at, plan));
+    }
+
+    /// Whether the members have a value that the columns have to be changed for.
+    pub(super) fn is_exceeded(&self, members: &[Value<'_>]) -> bool {
+        self.limits.iter().any(|(index, form, limit)| {
+            members
+                .get(*index)
+                .is_some_and(|it| *limit < form.held(it) || self.slots[*index].1.is_exceeded(it))
+        })
+    }
+}
+
+impl Plan {
+    fn has_limits(&self) -> bool {
+        match self {
+            Self::Keep | Self::Cast(_) | Self::Empty(_) => false,
+            Self::Struct(placement) => !placement.limits.is_empty(),
+            Self::Each(plan, _) => plan.has_limits(),
+        }
+    }
+
+    fn is_exceeded(&self, value: &Value<'_>) -> bool {
+        match (self, value) {
+            (Self::Struct(placement), Value::Struct(members)) => placement.is_exceeded(members),
+            (Self::Each(plan, _), _) => items(value).any(|it| plan.is_exceeded(it)),
+            _ => false,
+        }
+    }
+}
+
+/// The elements of a list, or the values of a map.
+pub(super) fn items<'v, 'a>(value: &'v Value<'a>) -> impl Iterator<Item = &'v Value<'a>> {
+    let elements = if let Value::List(elements) = value { &elements[..] } else { &[] };
+    let entries = if let Value::Map(entries) = value { &entries[..] } else { &[] };
+    elements.iter().chain(entries.iter().map(|it| &it.1))
 }
 
 /// The state of one row while its values are placed.
@@ -42,6 +91,7 @@ impl Placing {
     fn apply(&mut self, plan: &Plan, value: &mut Value<'_>) -> Result<(), String> {
         match (plan, value) {
             (Plan::Cast(cast), value) => cast.apply(value, &mut self.fault),
+            (Plan::Empty(empty), value) if *value != Value::Null => *value = empty.clone(),
             (Plan::Struct(placement), Value::Struct(values)) => {
                 let members = std::mem::replace(values, Vec::with_capacity(placement.slots.len()));
                 self.place(placement, members, values)?;
@@ -101,8 +151,11 @@ pub(super) fn cell_count(value: &Value<'_>) -> usize {
     }
 }
 
+#[inline]
 pub(super) fn set<'a>(values: &mut Vec<Value<'a>>, at: usize, value: Value<'a>) {
-    if let Some(slot) = values.get_mut(at) {
+    if at == values.len() {
+        values.push(value);
+    } else if let Some(slot) = values.get_mut(at) {
         *slot = value;
     } else {
         values.resize_with(at, Value::default);

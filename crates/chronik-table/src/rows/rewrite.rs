@@ -1,8 +1,11 @@
 //! Gives the rows of earlier files the columns that they lack: a wider one for a field, or a new one with its default.
 //!
 //! Iceberg can promote only a few types. For the others, a second column is added, and filled while appends wait. One commit
-//! then gives it the name of the first. So in every snapshot, a field's name covers all rows (ADR 100).
+//! then gives it the name of the first, which is [retired](super::retired). So in every snapshot, a field's name covers all
+//! rows (ADR 100).
 
+use super::blank::empty_object;
+use super::names::{self, RESERVED};
 use super::plan::{CELLS_MAX, cell_count};
 use super::sources::{Sources, sources};
 use super::types::Cast;
@@ -48,7 +51,10 @@ impl Rewrite {
                     (Type::Struct(from), Type::Struct(to)) => Origin::Structs(at, self.origins(from, to)),
                     (from, to) => Origin::Scalars(at, Cast::new(from, to)),
                 },
-                None => Origin::Missing(source.filter(|it| it.fills).and_then(|it| it.default.clone())),
+                None => match source.and_then(|it| it.copies.iter().find_map(|id| find(*id))) {
+                    Some(at) => Origin::Blank(at, empty_object(&field.kind)),
+                    None => Origin::Missing(source.filter(|it| it.fills).and_then(|it| it.default.clone())),
+                },
             }
         };
         wanted.iter().map(origin).collect()
@@ -57,9 +63,10 @@ impl Rewrite {
     /// The columns once no file is outdated.
     pub fn finish(mut self) -> Result<Columns, TableError> {
         let mut fields = self.columns.fields.to_vec();
-        replace(&mut fields, &mut self.sources);
+        replace(&mut fields, &mut self.sources, &RESERVED);
         for source in self.sources.values_mut() {
             (source.missing_below, source.fills, source.replaces) = (None, false, None);
+            source.copies.clear();
         }
         let sources =
             serde_json::to_string(&self.sources).map_err(|it| TableError::Encoding(it.to_string()))?;
@@ -67,17 +74,17 @@ impl Rewrite {
     }
 }
 
-fn replace(fields: &mut Vec<Field>, sources: &mut Sources) {
-    for mut field in std::mem::take(fields) {
-        if let Type::Struct(inner) = field.innermost_mut() {
-            replace(inner, sources);
+fn replace(fields: &mut [Field], sources: &mut Sources, reserved: &[&str]) {
+    for at in 0..fields.len() {
+        if let Type::Struct(inner) = fields[at].innermost_mut() {
+            replace(inner, sources, &[]);
         }
-        let replaces = sources.get(&field.id).and_then(|it| it.replaces);
-        if let Some(former) = fields.iter_mut().find(|it| Some(it.id) == replaces) {
-            sources.remove(&former.id);
-            *former = Field { name: std::mem::take(&mut former.name), ..field };
-        } else {
-            fields.push(field);
+        let replaces = sources.get(&fields[at].id).and_then(|it| it.replaces);
+        if let Some(former) = fields.iter().position(|it| Some(it.id) == replaces) {
+            sources.remove(&fields[former].id);
+            fields.swap(former, at);
+            let name = fields[at].name.clone();
+            names::assign(fields, &[(former, name.clone()), (at, format!("{name}_old"))], reserved);
         }
     }
 }
@@ -86,6 +93,8 @@ fn replace(fields: &mut Vec<Field>, sources: &mut Sources) {
 enum Origin {
     Scalars(usize, Option<Cast>),
     Structs(usize, Vec<Origin>),
+    /// A column of another type without values, and the empty object of the new type.
+    Blank(usize, Option<Value<'static>>),
     Missing(Option<Value<'static>>),
 }
 
@@ -140,6 +149,10 @@ impl Converting {
                 value
             }
             Origin::Structs(at, origins) => self.structs(origins, siblings.get(*at).unwrap_or(&Value::Null)),
+            Origin::Blank(at, empty) => {
+                let value = siblings.get(*at).filter(|it| **it != Value::Null);
+                value.map(|it| empty.as_ref().unwrap_or(it).clone()).unwrap_or_default()
+            }
             Origin::Missing(Some(default)) if self.fills => {
                 self.cell_count += 1 + cell_count(default);
                 if self.cell_count <= CELLS_MAX {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::blank::Held;
+use super::presence::Presences;
 use crate::{Columns, Field, Type, Value};
 
 /// The sources by field id.
@@ -13,8 +15,9 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The fields that fill a column. Those from `record` on need [`Typing::Declared`](crate::Typing::Declared).
-#[derive(Clone, Default, Serialize, Deserialize)]
+/// The fields that fill a column. Those from `record` on need [`Typing::Declared`](crate::Typing::Declared), and
+/// those from `held` on [`Columns::tracks_fields`].
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent properties of a column")]
 pub(super) struct Source {
@@ -60,9 +63,22 @@ pub(super) struct Source {
     /// The narrower column whose values they get, and whose name and place this one then takes.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) replaces: Option<i32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) held: Held,
+    /// The former columns of other types whose empty containers the earlier files are yet to get in this one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) copies: Vec<i32>,
+    /// The field's first column, if this one has replaced it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) first_id: Option<i32>,
 }
 
 impl Source {
+    /// Identifies the field of the column `id`, also after that is replaced.
+    pub(super) fn field(&self, id: i32) -> i32 {
+        self.first_id.unwrap_or(id)
+    }
+
     /// The order of the newest schema that has the field, among the embedded or the registered ones.
     pub(super) fn newest(&self, is_embedded: bool) -> i64 {
         if is_embedded { self.embedded_ms } else { self.schema }
@@ -82,22 +98,41 @@ pub(crate) fn widened_key(columns: &Columns) -> Option<(String, bool)> {
     Some((source.name, source.schema == 0))
 }
 
-/// The pairs of columns that have the values of one field, each with its path and its type.
-pub(crate) fn split_fields(columns: &Columns) -> Vec<[(String, &Type); 2]> {
-    let (sources, mut found) = (sources(columns).unwrap_or_default(), Vec::new());
+/// Calls `visit` with the path of each struct, and with its columns that a field fills.
+fn for_each_struct<'c>(columns: &'c Columns, mut visit: impl FnMut(&str, Vec<(&'c Field, &Source)>)) {
+    let sources = sources(columns).unwrap_or_default();
     let mut pending: Vec<(String, &[Field])> = vec![(String::new(), &columns.fields)];
     while let Some((path, fields)) = pending.pop() {
+        let parents = fields.iter().filter(|it| !it.children().is_empty());
+        pending.extend(parents.map(|it| (format!("{path}{}.", it.name), it.children())));
+        let filled = fields.iter().filter_map(|it| Some((it, sources.get(&it.id)?)));
+        visit(&path, filled.filter(|it| it.1.replaces.is_none()).collect());
+    }
+}
+
+/// The pairs of columns that have the values of one field, each with its path and its type.
+pub(crate) fn split_fields(columns: &Columns) -> Vec<[(String, &Type); 2]> {
+    let mut found = Vec::new();
+    for_each_struct(columns, |path, fields| {
         let mut seen = BTreeMap::new();
-        for field in fields {
-            if !field.children().is_empty() {
-                pending.push((format!("{path}{}.", field.name), field.children()));
-            }
-            if let Some(source) = sources.get(&field.id).filter(|it| it.replaces.is_none())
-                && let Some(other) = seen.insert((&source.name, source.record, source.is_key), field)
-            {
+        for (field, source) in fields {
+            if let Some(other) = seen.insert((&source.name, source.record, source.is_key), field) {
                 found.push([other, field].map(|it| (format!("{path}{}", it.name), &it.kind)));
             }
         }
+    });
+    found
+}
+
+/// The paths of the columns whose field was dropped and added again.
+pub(crate) fn returned_fields(columns: &Columns, presences: &Presences, is_upsert: bool) -> Vec<String> {
+    let (ids, mut found) = (presences.returned(is_upsert), Vec::new());
+    if !ids.is_empty() {
+        for_each_struct(columns, |path, fields| {
+            let returned =
+                fields.iter().filter(|(it, source)| ids.binary_search(&source.field(it.id)).is_ok());
+            found.extend(returned.map(|(it, _)| format!("{path}{}", it.name)));
+        });
     }
     found
 }

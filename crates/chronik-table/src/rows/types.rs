@@ -96,9 +96,9 @@ pub(super) struct Cast {
 }
 
 impl Cast {
-    /// `None` if the types are the same.
+    /// `None` if the values stay as they are. A column of the type `time` holds only those within a day.
     pub(super) fn new(from: &Type, to: &Type) -> Option<Self> {
-        (from != to).then(|| Self { from: from.clone(), to: to.clone() })
+        (from != to || *to == Type::Time).then(|| Self { from: from.clone(), to: to.clone() })
     }
 
     /// Converts a value, or those in a list or a map. One that does not fit becomes null, and sets `fault`.
@@ -136,8 +136,14 @@ impl Cast {
             (Value::Float(it), _) => it.to_string(),
             (Value::Double(it), _) => it.to_string(),
             (Value::Long(micros), Type::Time) => {
-                let (seconds, micros) = (micros / SECOND_US, micros % SECOND_US);
-                format!("{:02}:{:02}:{:02}.{micros:06}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+                let sign = if *micros < 0 { "-" } else { "" };
+                let (seconds, micros) = ((micros / SECOND_US).abs(), (micros % SECOND_US).abs());
+                format!(
+                    "{sign}{:02}:{:02}:{:02}.{micros:06}",
+                    seconds / 3_600,
+                    seconds / 60 % 60,
+                    seconds % 60
+                )
             }
             _ => {
                 let (number, scale) = self.exact(value).map(|it| (it.0, usize::from(it.1)))?;
@@ -152,6 +158,9 @@ impl Cast {
     fn scalar(&self, value: &Value<'_>) -> Option<Value<'static>> {
         Some(match (value, &self.to) {
             (_, Type::String | Type::Binary) => Value::Bytes(self.text(value)?.into_bytes().into()),
+            (Value::Long(micros), Type::Time) => {
+                (0..DAY_US).contains(micros).then_some(Value::Long(*micros))?
+            }
             (Value::Float(it), Type::Double) => Value::Double((*it).into()),
             // Parsing rounds only once.
             (_, Type::Double) => Value::Double(self.text(value)?.parse().ok()?),

@@ -35,6 +35,8 @@ pub(super) struct Draft {
     pub(super) attempt: Attempt,
     pub(super) metadata: Metadata,
     pub(super) manifests: Vec<Manifest>,
+    /// The parent of its snapshot.
+    pub(super) parent_id: Option<u64>,
 }
 
 impl Table {
@@ -67,7 +69,8 @@ impl Table {
         let (former, expiry, now_ms) = (Arc::clone(&self.metadata), self.expiry, self.wall_ms());
         let mut metadata = self.context.executor.offload(move || expiry.supersede(&former, now_ms)).await;
         (metadata.state.version, metadata.state.nonce) = (attempt.version, attempt.nonce);
-        Draft { attempt, metadata, manifests: self.manifests.clone() }
+        let parent_id = metadata.snapshots.last().map(|it| it.snapshot_id);
+        Draft { attempt, metadata, manifests: self.manifests.clone(), parent_id }
     }
 
     pub(super) async fn commit(&mut self, draft: Draft) -> Result<(), TableError> {

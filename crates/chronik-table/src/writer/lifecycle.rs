@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_schema::Typing;
 
 use super::cleanup::{delete, list_files, names_in};
-use super::commit::{Table, create_version, may_write, vanished};
+use super::commit::{Draft, Table, create_version, may_write, vanished};
 use super::snapshot::read_list;
 use super::{Pace, Publication, Writer};
 use crate::change::Change;
@@ -179,7 +179,8 @@ impl Writer {
             // If a snapshot's commit failed, its manifest list would look like the remains of a lost version.
             table.commit_empty().await?;
         } else {
-            table.commit_snapshot(table.draft(table.attempt()).await, "delete", Change::default()).await?;
+            let draft = Draft { parent_id: None, ..table.draft(table.attempt()).await };
+            table.commit_snapshot(draft, "delete", Change::default()).await?;
         }
         self.remember(&table.metadata);
         Ok(())

@@ -15,13 +15,14 @@ pub(crate) use self::expiry::SNAPSHOTS_MAX;
 use self::expiry::{Expiry, is_older};
 use crate::append::{Appended, append};
 use crate::change::{Change, Content};
+use crate::columns::Columns;
 use crate::config::Config;
 use crate::context::{Context, Topic};
 use crate::error::TableError;
 use crate::format::{Manifest, Metadata, version_of};
 use crate::index::{Index, KeyRule};
 use crate::merge::merge;
-use crate::rows::Rewrite;
+use crate::rows::{Rewrite, without_expired};
 use crate::upsert::supersede;
 use crate::versions::Summary;
 
@@ -215,6 +216,9 @@ impl Writer {
             let is_damaged = matches!(result, Err(TableError::Unreadable { .. }));
             defer(result)?;
             self.pace.cleaned_at = (!is_damaged).then(|| self.now());
+            if let Some(columns) = without_expired(&table.metadata) {
+                defer(commit_columns(table, columns).await)?;
+            }
         } else {
             defer(table.delete_versions(STALE_VERSIONS_MAX).await)?;
         }
@@ -229,7 +233,7 @@ impl Writer {
         let live = table.live_files(|_| topic.config.layout.is_upsert).await?;
         self.index.update(&self.context, &live, |_| true).await?;
         let (began_at, mut attempt, former) = (self.now(), table.attempt(), Arc::clone(&table.metadata));
-        let Appended { mut change, columns, progress, keys } =
+        let Appended { mut change, columns, progress, keys, loans: _loans } =
             append(&self.context, &mut attempt, topic, former.columns.clone(), former.progress.clone())
                 .await?;
         if let Some(keys) = keys {
@@ -306,11 +310,10 @@ impl Writer {
         Ok(false)
     }
 
-    /// Commits the columns that all files now have. Some readers take the schema from the snapshot, so it gets one.
+    /// Commits the columns that all files now have.
     async fn end_rewrite(&mut self, table: &mut Table, rewrite: Rewrite) -> Result<(), TableError> {
-        let (mut draft, has_blocked) = (table.draft(table.attempt()).await, rewrite.blocks_appends());
-        draft.metadata.set_columns(rewrite.finish()?);
-        table.commit_snapshot(draft, "replace", Change::default()).await?;
+        let has_blocked = rewrite.blocks_appends();
+        commit_columns(table, rewrite.finish()?).await?;
         self.pace.rewrite_blocks = None;
         self.pace.appended_at.take_if(|_| has_blocked);
         Ok(())
@@ -370,6 +373,13 @@ impl Writer {
             .chain(self.pace.merge_at)
             .fold(self.clean_at(table, config), Ord::min)
     }
+}
+
+/// Some readers take the schema from the snapshot, so it gets one.
+async fn commit_columns(table: &mut Table, columns: Columns) -> Result<(), TableError> {
+    let mut draft = table.draft(table.attempt()).await;
+    draft.metadata.set_columns(columns);
+    table.commit_snapshot(draft, "replace", Change::default()).await
 }
 
 /// Ends a purge when it has reached its own files, because a busy table is never without deleted rows. Merges take the

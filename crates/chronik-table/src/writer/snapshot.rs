@@ -193,12 +193,12 @@ impl Builder {
     }
 
     fn end_snapshot(&mut self, summary: SnapshotSummary) {
-        let Draft { attempt, metadata, manifests } = &mut self.draft;
+        let Draft { attempt, metadata, manifests, parent_id } = &mut self.draft;
         let name = attempt.name("manifests", "-list.avro");
         let snapshot = Snapshot {
             sequence_number: attempt.version,
             snapshot_id: self.snapshot_id,
-            parent_snapshot_id: metadata.snapshots.last().map(|it| it.snapshot_id),
+            parent_snapshot_id: *parent_id,
             timestamp_ms: metadata.updated_ms,
             summary,
             manifest_list: format!("{}/{name}", metadata.location),

@@ -190,7 +190,7 @@ fn newer_generation_or_table_format_stops_every_change() {
     assert!(node.rebuild().is_err() && run(node.writer.drop_table(1, true)).is_err());
 
     let json = String::from_utf8(node.get(&metadata_name(3)).into()).unwrap();
-    node.put(&metadata_name(3), json.replace(r#""chronik.format":"2""#, r#""chronik.format":"3""#));
+    node.put(&metadata_name(3), json.replace(r#""chronik.format":"2""#, r#""chronik.format":"4""#));
     node.world.topic.lock().generation = 2;
     assert_stops(&mut node, "upgrade this node");
     assert!(node.rebuild().is_err() && run(node.writer.drop_table(2, true)).is_err());

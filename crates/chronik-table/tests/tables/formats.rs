@@ -107,6 +107,7 @@ fn metadata_with_every_type_round_trips() {
         last_field_id: 53,
         sources: "{\"".into(),
         typing: Typing::Basic,
+        tracks_fields: false,
     });
     metadata.specs.extend([Partitioning::None, Partitioning::Hour]);
     assert_eq!(Metadata::parse(&metadata_name(3), &metadata.encode().unwrap()), Ok(metadata));

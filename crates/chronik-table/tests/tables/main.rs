@@ -4,12 +4,16 @@
 
 mod appends;
 mod commits;
+mod fields;
 mod files;
 mod formats;
 mod history;
+mod lanes;
 mod maintenance;
+mod model;
 mod node;
 mod rows;
+mod source_table;
 mod sources;
 mod upserts;
 mod world;

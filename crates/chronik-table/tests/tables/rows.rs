@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use chronik_protocol::records::{BatchBuilder, BatchOptions, Header, RecordIter};
 use chronik_schema::{Format, Schema, SchemaId, Strictness, VALUE_HEADER};
-use chronik_table::rows::{Converter, initial_columns};
-use chronik_table::{Columns, Field, Mode, Part, Schemas, Type, Typing, Value};
+use chronik_table::rows::{Converter, Presences, initial_columns};
+use chronik_table::{Columns, Field, Mode, Part, Schemas, TableError, Type, Typing, Value};
 use chronik_types::TimestampMs;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
@@ -100,6 +100,10 @@ fn show(field: &Field, value: &Value<'_>) -> Json {
     }
 }
 
+fn converter(mode: Mode, columns: Columns, registry: &Arc<Registry>) -> Result<Converter, TableError> {
+    Converter::new(mode, (columns, Presences::default()), Some(registry.clone()), 0)
+}
+
 struct Table {
     mode: Mode,
     registry: Arc<Registry>,
@@ -109,8 +113,7 @@ struct Table {
 impl Table {
     fn with_mode(mode: Mode, schemas: &[Arc<Schema>]) -> Self {
         let registry = Arc::new(Registry(schemas.to_vec()));
-        let converter =
-            Converter::new(mode, initial_columns(mode, Typing::Basic, None), Some(registry.clone())).unwrap();
+        let converter = converter(mode, initial_columns(mode, Typing::Basic, None), &registry).unwrap();
         Self { mode, registry, converter }
     }
 
@@ -130,7 +133,7 @@ impl Table {
     fn first_row(&mut self, batch: &[u8]) -> Json {
         let mut records = RecordIter::new(batch, usize::MAX).unwrap();
         let (record, before) = (records.next_record().unwrap().unwrap(), self.columns());
-        let mut successor = Converter::new(self.mode, before.clone(), Some(self.registry.clone())).unwrap();
+        let mut successor = converter(self.mode, before.clone(), &self.registry).unwrap();
         let (row, after) = (self.converter.row(3, &record), self.columns());
         let shown = show_struct(&after.fields, &row.values);
         assert_eq!(shown, show_struct(&after.fields, &successor.row(3, &record).values));
@@ -219,7 +222,8 @@ fn a_rebuild_reuses_no_id_and_corrupt_sources_are_refused() {
     let former = initial_columns(Mode::Text, Typing::Basic, None);
     let next = initial_columns(Mode::Text, Typing::Declared, Some(&former));
     assert!(former.schema_id < next.schema_id && former.fields[8].id < next.fields[8].id);
-    assert!(Converter::new(Mode::Text, Columns { sources: "{".to_owned(), ..next }, None).is_err());
+    let corrupt = Columns { sources: "{".to_owned(), ..next };
+    assert!(converter(Mode::Text, corrupt, &Arc::new(Registry(Vec::new()))).is_err());
 }
 
 /// Case 14.
@@ -295,7 +299,7 @@ fn records_convert_after_garbage_and_unknown_ids() {
     let mut table = Table::new(&[avro(&[("s", json!("string"))])]);
     table.refuses("garbage", "not JSON");
     table.refuses("", "not JSON");
-    table.refuses(r#"{"s":"x","undeclared":1}"#, "undeclared");
+    table.refuses("[]", "expected 'Root'");
     table.loses_field(framed(1, b"\x02\xff"), "is not UTF-8 text");
     table.refuses(framed(1, b"\x02xy"), "ends after 2 of 3 bytes");
     for id in 2..=255 {
@@ -348,7 +352,7 @@ fn avro_types_convert_if_they_fit() {
     table.loses_field(framed(1, &[2, 100]), "not a decimal of the declared size");
     table.loses_field(framed(1, &[40; 21]), "not a decimal of the declared size");
     table.loses_field(table.encode(2, &json!({"x": i64::MAX})), "years 1 to 9999");
-    table.loses_field(framed(3, &[1]), "not a time of day");
+    table.loses_field(framed(3, &[1]), "-00:00:00.000001 does not fit its column's type time");
 }
 
 /// For each format: a schema with an envelope like Debezium's and many kinds of types, a value, and its row.
@@ -406,6 +410,56 @@ fn envelopes_convert_with_and_without_a_schema_id() {
         let mut table = Table::new(&[schema]);
         assert_eq!(table.put(1, &value), row);
         assert_eq!(table.raw(format!("\u{feff}{value}\r\n")), row);
+    }
+}
+
+#[test]
+fn plain_json_keeps_what_fits_in_every_format() {
+    let item = record("Item", &[("n", json!("long"))]);
+    let avro = avro(&[
+        ("id", json!("long")),
+        ("bad", json!("long")),
+        ("one", json!(["null", item])),
+        ("many", json!({"type": "array", "items": "Item"})),
+        ("named", json!({"type": "map", "values": "Item"})),
+        ("absent", json!("string")),
+    ]);
+    let proto = proto(
+        "message M { int64 id = 1; int64 bad = 2; Item one = 3; repeated Item many = 4; map<string, Item> named = 5;
+          optional string absent = 6; } message Item { int64 n = 1; }",
+    );
+    let json = object(
+        r##""id":{"type":"integer"},"bad":{"type":"integer"},"one":{"properties":{"n":{"type":"integer"}}},
+        "many":{"type":"array","items":{"$ref":"#/properties/one"}},"absent":{"type":"string"},
+        "named":{"type":"object","additionalProperties":{"$ref":"#/properties/one"}}"##,
+    );
+    for schema in [avro, proto, json] {
+        let mut table = Table::new(&[schema]);
+        let row = table.raw(r#"{"id":7,"bad":1,"campaign":"spring"}"#);
+        assert_eq!((&row["id"], &row["kafka_error"]), (&json!(7), &Json::Null), "{row}");
+        assert_eq!(row["kafka_extra"], r#"{"campaign":"spring"}"#);
+        let mut row = table.raw(
+            r#"{"id":"7","bad":"x","one":{"n":1,"u":2},"many":[{"n":3},{"n":true}],"named":{"k":{"n":4,"u":5}}}"#,
+        );
+        let error = row["kafka_error"].take().to_string();
+        assert!(
+            ["some fields are null", "'bad'", "'many[1].n'"].iter().all(|it| error.contains(it)),
+            "{error}"
+        );
+        let expected = json!({"id": 7, "one": {"n": 1}, "many": [{"n": 3}, {}], "named": [["k", {"n": 4}]],
+            "kafka_extra": r#"{"one":{"u":2},"named":{"k":{"u":5}}}"#, "kafka_error": null});
+        assert_eq!(row, expected);
+    }
+}
+
+#[test]
+fn plain_json_with_undeclared_members_keeps_its_formats_own_encodings() {
+    for (schema, mut value, mut row) in samples() {
+        value["undeclared"] = json!(1);
+        let mut found = Table::new(&[schema]).raw(value.to_string());
+        assert!(found["kafka_extra"].take().as_str().unwrap().contains(r#""undeclared":1"#));
+        row["kafka_extra"] = Json::Null;
+        assert_eq!(found, row);
     }
 }
 

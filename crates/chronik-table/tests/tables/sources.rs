@@ -1,35 +1,13 @@
 //! What a query returns for the records of real sources, in every format, while their schemas change.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use chronik_metadata::TABLE_TYPES_FORMAT;
 use chronik_protocol::records::BatchBuilder;
-use chronik_schema::Schema;
-use chronik_table::data::read_rows;
-use chronik_table::format::{Metadata, Snapshot};
-use chronik_table::{Content, Field, Host as _, Layout, Mode, Type, Value};
 use serde_json::{Value as Json, json};
 
-use crate::node::{DAY_MS, Node};
-use crate::rows::{Registry, avro, logical, object, proto, record, show_struct};
-use crate::world::{APPEND, Fault, UPSERT, World};
-
-/// One version of a source's schema.
-#[derive(Clone)]
-enum Source {
-    Registered(Arc<Schema>),
-    /// A registered schema whose records have no id. It must be the last one.
-    Plain(Arc<Schema>),
-    /// The fields of an embedded schema.
-    Connect(Json),
-}
-
-use Source::{Connect, Plain, Registered};
-
-fn connect(name: &str, kind: &str) -> Json {
-    json!({"field": name, "type": kind, "optional": true})
-}
+use crate::rows::{avro, logical, object, proto, record};
+use crate::source_table::Source::{self, Connect, Plain, Registered};
+use crate::source_table::{Table, connect};
+use crate::world::{APPEND, Fault, UPSERT};
 
 fn connect_decimal(name: &str, precision: u8, scale: u8) -> Json {
     let parameters = json!({"scale": scale.to_string(), "connect.decimal.precision": precision.to_string()});
@@ -38,121 +16,6 @@ fn connect_decimal(name: &str, precision: u8, scale: u8) -> Json {
 
 fn avro_decimal(precision: u8, scale: u8) -> Json {
     json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale})
-}
-
-struct Table {
-    node: Node,
-    sources: Vec<Source>,
-}
-
-impl Table {
-    fn with_format(data_format: u32, layout: Layout, sources: &[Source]) -> Self {
-        let world = World::new(1, Layout { mode: Mode::Schema, ..layout });
-        world.topic.lock().data_format = data_format;
-        world.topic.lock().config.snapshot_retention_ms = DAY_MS;
-        let mut node = Node::start(&world);
-        node.step().unwrap();
-        Self { node, sources: sources.to_vec() }
-    }
-
-    fn new(layout: Layout, sources: &[Source]) -> Self {
-        Self::with_format(TABLE_TYPES_FORMAT, layout, sources)
-    }
-
-    fn encode(&self, version: usize, value: &Json) -> Vec<u8> {
-        let schemas = self.sources.iter().map(|it| match it {
-            Registered(schema) | Plain(schema) => Arc::clone(schema),
-            Connect(_) => object(""),
-        });
-        let count = if matches!(self.sources[version], Plain(_)) { version + 1 } else { usize::MAX };
-        *self.node.world.schemas.lock() = Some(Arc::new(Registry(schemas.take(count).collect())));
-        match &self.sources[version] {
-            Registered(schema) => {
-                schema.encode(i32::try_from(version + 1).unwrap(), None, &value.to_string()).unwrap()
-            }
-            Plain(_) => value.to_string().into(),
-            Connect(fields) => {
-                json!({"schema": {"type": "struct", "fields": fields}, "payload": value}).to_string().into()
-            }
-        }
-    }
-
-    fn produce_bytes(&self, key: &[u8], value: Option<&[u8]>) {
-        let world = &self.node.world;
-        world.advance(1_000);
-        let mut batch = BatchBuilder::new(world.next_batch(0));
-        batch.append(world.now().wall, Some(key), value, &[]).unwrap();
-        world.upload(0, &[batch.finish().unwrap().to_vec()], Vec::new());
-    }
-
-    fn produce(&self, key: &str, version: usize, value: &Json) {
-        self.produce_bytes(key.as_bytes(), Some(&self.encode(version, value)));
-    }
-
-    fn settle(&mut self) {
-        self.node.run_for(3_000);
-    }
-
-    /// The rows of a snapshot in the order of their offsets, with the columns of its schema that come from the source.
-    fn rows_at(&self, metadata: &Metadata, snapshot: &Snapshot) -> Vec<Json> {
-        let fields = metadata.former_schemas.get(&snapshot.schema_id).unwrap_or(&metadata.columns.fields);
-        let mut rows = BTreeMap::new();
-        for file in self.node.files(snapshot).into_iter().filter(|it| it.content == Content::Data) {
-            let (stored, values) = read_rows(&file.name, self.node.get(&file.name)).unwrap();
-            for row in values {
-                let Json::Object(mut row) = show_struct(fields, &project(&stored, &row, fields)) else {
-                    panic!()
-                };
-                let offset = row["kafka_offset"].as_i64().unwrap();
-                row.retain(|name, _| !name.starts_with("kafka_") || name == "kafka_error");
-                rows.insert(offset, Json::Object(row));
-            }
-        }
-        self.node.offsets(snapshot).iter().map(|offset| rows[offset].clone()).collect()
-    }
-
-    fn rows(&self) -> Vec<Json> {
-        self.rows_at(&self.node.metadata(), &self.node.current())
-    }
-
-    fn columns(&self) -> Vec<String> {
-        let fields = self.node.metadata().columns.fields;
-        fields
-            .iter()
-            .filter(|it| !it.name.starts_with("kafka_"))
-            .map(|it| format!("{} {}", it.name, it.kind))
-            .collect()
-    }
-
-    fn warnings(&self) -> Vec<String> {
-        self.node.writer.summary().unwrap().warnings
-    }
-}
-
-/// Reads a struct as engines do: by field id, and with only Iceberg's promotions.
-fn project(stored: &[Field], values: &[Value<'static>], wanted: &[Field]) -> Vec<Value<'static>> {
-    let find = |field: &Field| {
-        let at = stored.iter().position(|it| it.id == field.id)?;
-        Some(project_value(&stored[at].kind, values.get(at)?, &field.kind))
-    };
-    wanted.iter().map(|field| find(field).unwrap_or_default()).collect()
-}
-
-fn project_value(stored: &Type, value: &Value<'static>, wanted: &Type) -> Value<'static> {
-    match (stored, value, wanted) {
-        (Type::Struct(stored), Value::Struct(values), Type::Struct(wanted)) => {
-            Value::Struct(project(stored, values, wanted))
-        }
-        (Type::List(stored), Value::List(values), Type::List(wanted)) => {
-            Value::List(values.iter().map(|it| project_value(&stored.kind, it, &wanted.kind)).collect())
-        }
-        (Type::Int, Value::Int(number), Type::Long) => Value::Long((*number).into()),
-        (Type::Float, Value::Float(number), Type::Double) => Value::Double((*number).into()),
-        (Type::Decimal { scale, .. }, _, Type::Decimal { scale: other, .. }) if scale != other => {
-            panic!("{stored} as {wanted}")
-        }
-        _ => value.clone(),
-    }
 }
 
 /// Two versions of a field `x`, a value of each, the column's final type, and the two values in it.
@@ -244,7 +107,15 @@ fn a_widened_field_has_one_column_for_all_rows() {
                     table.settle();
                 }
             }
+            let rows = table.rows();
+            table.expire();
             assert_eq!(table.columns(), [format!("x {kind}")]);
+            // Only the replaced column has gone.
+            assert!(
+                rows.iter()
+                    .zip(table.rows())
+                    .all(|(before, it)| it["x"].is_array() || it["x"] == before["x"])
+            );
             assert_eq!(
                 table.rows(),
                 versions.iter().map(|it| json!({"x": expected[it]})).collect::<Vec<_>>()
@@ -285,7 +156,7 @@ fn an_interrupted_rewrite_loses_no_value_in_any_snapshot() {
             }
             assert_eq!(
                 (table.columns(), table.rows().len()),
-                (vec!["x double".to_owned()], if layout.is_upsert { 6 } else { 8 })
+                (vec!["x double".to_owned(), "x_old int".to_owned()], if layout.is_upsert { 6 } else { 8 })
             );
             if is_last {
                 break;
@@ -310,12 +181,12 @@ fn an_unreadable_file_keeps_a_rewrite_from_ending() {
     assert!(table.warnings()[0].contains("new rows wait") && table.columns()[0] == "x int");
     table.node.put(&name, bytes);
     table.settle();
-    assert_eq!(table.rows(), [json!({"x": 7.0}), json!({"x": 0.5})]);
+    assert_eq!(table.rows(), [json!({"x": 7.0, "x_old": 7}), json!({"x": 0.5})]);
 }
 
 #[test]
 fn an_existing_table_keeps_its_columns_and_warns_until_it_is_rebuilt() {
-    let mut table = Table::with_format(TABLE_TYPES_FORMAT - 1, APPEND, &widenings()[0].0);
+    let mut table = Table::with_format(TABLE_TYPES_FORMAT - 1, 1, APPEND, &widenings()[0].0);
     table.produce("", 0, &json!({"x": 7}));
     table.settle();
     let stored = table.node.get(&chronik_table::format::metadata_name(table.node.metadata().state.version));
@@ -330,6 +201,7 @@ fn an_existing_table_keeps_its_columns_and_warns_until_it_is_rebuilt() {
     assert!(table.warnings()[0].contains("x (int), and others in x_2 (double)"));
     table.node.rebuild().unwrap();
     table.settle();
+    table.expire();
     assert_eq!((table.rows(), table.warnings().len()), (vec![json!({"x": 7.0}), json!({"x": 0.5})], 0));
 }
 
@@ -399,8 +271,8 @@ fn a_field_that_changes_its_type_gets_no_default_and_a_warning() {
         table.produce("", version, &json!({"x": value}));
         table.settle();
     }
-    assert_eq!(table.rows(), [json!({"x": "paid"}), json!({"x_2": 1}), json!({"x": "new"})]);
-    assert!(table.warnings()[0].contains("x_2 (int)"));
+    assert_eq!(table.rows(), [json!({"x_2": "paid"}), json!({"x": 1}), json!({"x_2": "new"})]);
+    assert!(table.warnings()[0].contains("x_2 (string)"));
 }
 
 #[test]

@@ -9,14 +9,14 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use chronik_disk::{Disk as _, DiskFile, OpenMode, SimDisk};
-use chronik_metadata::{EpochStart, PartitionKey, RemoteHead, TABLE_TYPES_FORMAT};
+use chronik_metadata::{EpochStart, PartitionKey, RemoteHead, TABLE_FIELDS_FORMAT};
 use chronik_protocol::records::{BatchBuilder, BatchHeader, BatchOptions};
 use chronik_remote::keys::{Kind, object_key, object_name};
 use chronik_remote::{
     Aborted, Bucket, BucketDone, BucketError, BucketErrorKind, Listed, Manifest, MemoryBucket, ObjectBuilder,
     PutMode, Reader, Store,
 };
-use chronik_table::{Config, Context, Host, Layout, Mode, Partitioning, Place, Schemas, Topic};
+use chronik_table::{Config, Context, Host, Layout, Loan, Mode, Partitioning, Place, Schemas, Topic};
 use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, PartitionIndex, TimestampMs, TopicId};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -56,6 +56,10 @@ pub(crate) struct World {
     pub(crate) disk: SimDisk,
     /// The files that were created on it.
     pub(crate) temporary: Mutex<Vec<Weak<dyn DiskFile>>>,
+    /// The number of steps whose memory a commit can borrow.
+    pub(crate) spare_steps: Mutex<usize>,
+    /// Each loan has a clone.
+    pub(crate) loans: Arc<()>,
     faults: Mutex<Faults>,
     delayed: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
     manifests: Mutex<Vec<Manifest>>,
@@ -78,7 +82,7 @@ impl World {
                 id: TOPIC_ID,
                 name: "clicks".into(),
                 generation: 1,
-                data_format: TABLE_TYPES_FORMAT,
+                data_format: TABLE_FIELDS_FORMAT,
                 config,
                 heads,
             }),
@@ -88,6 +92,8 @@ impl World {
             schemas: Mutex::default(),
             disk: SimDisk::new(),
             temporary: Mutex::default(),
+            spare_steps: Mutex::default(),
+            loans: Arc::default(),
             faults: Mutex::new(Box::new(|_, _| None)),
             delayed: Mutex::default(),
             manifests: Mutex::new(vec![Manifest::default(); partition_count]),
@@ -104,6 +110,8 @@ impl World {
             reader: Reader::new(store, Box::new(move || world.now().monotonic), 16 << 20),
             executor: Arc::default(),
             memory_bytes: 64 << 20,
+            thread_count: 8,
+            thread_backlog_bytes: 1,
         }
     }
 
@@ -238,6 +246,11 @@ impl Host for World {
 
     fn head(&self, partition: i32) -> Arc<RemoteHead> {
         Arc::clone(&self.topic.lock().heads[usize::try_from(partition).unwrap()])
+    }
+
+    fn borrow_memory(&self) -> Option<Loan> {
+        (Arc::strong_count(&self.loans) <= *self.spare_steps.lock())
+            .then(|| Box::new(self.loans.clone()) as Loan)
     }
 
     fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>> {

@@ -54,6 +54,8 @@ pub(super) struct TablePlan {
     has_failing_table: bool,
     /// The memory of all tables. With little, even the index of a few keys is on disk.
     pub(super) memory_bytes: u64,
+    /// With several, a commit converts its partitions concurrently.
+    pub(super) thread_count: usize,
 }
 
 impl TablePlan {
@@ -89,6 +91,7 @@ impl TablePlan {
             is_altered: rng.chance(40),
             has_failing_table: rng.chance(30),
             memory_bytes: [256 << 20, 1 << 20][rng.index(2)],
+            thread_count: [1, 4][rng.index(2)],
         })
     }
 
