@@ -7,6 +7,7 @@ import json
 import random
 import re
 import statistics
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
@@ -117,8 +118,8 @@ def test_backfill_of_one_table_keeps_several_threads_busy(
         while not wait([committed], 0.01).done:
             counts.append(busy_table_threads(process.pid))
         committed.result()
-    busy = statistics.mean(it for it in counts if it)
-    print(f"busy threads: {busy:.1f}; peak memory: {site.node(1).memory_bytes() // MIB} MiB")
+    busy = statistics.median(it for it in counts if it)
+    print(f"busy threads: {sorted(Counter(counts).items())}; peak memory: {site.node(1).memory_bytes() // MIB} MiB")
     assert busy >= 4 and site.node(1).memory_bytes() <= memory_bytes // 3
     query = "SELECT count(*) AS n, min(field0) AS first FROM {table}"
     first = count - 1000 if is_upsert else 0

@@ -25,12 +25,13 @@ pytestmark = [
 ]
 
 ENCODINGS = ("avro", "protobuf", "json", "connect", "documents", "plain")
+ARRAY = {"type": "array"}
 # Each type's value for a number, and its names in Avro, Protobuf and JSON Schema.
 TYPES: dict[str, tuple[Any, Any, str, Any]] = {
     "int": (int, "int", "optional int32", {"type": "integer"}),
     "double": (lambda it: it + 0.5, "double", "optional double", {"type": "number"}),
     "text": (lambda it: f"v{it}", "string", "optional string", {"type": "string"}),
-    "list": (lambda it: [it], {"type": "array", "items": "int"}, "repeated int32", {"items": {"type": "integer"}}),
+    "list": (lambda it: [it], ARRAY | {"items": "int"}, "repeated int32", ARRAY | {"items": {"type": "integer"}}),
 }
 
 
@@ -98,7 +99,8 @@ def test_each_reader_gets_the_values_of_the_source(single: TableSite, readers: R
     for label, rows in scans.items():
         assert [it["kafka_offset"] for it in rows] == offsets, label
         check(label, rows, records, named)
-    for snapshot in table.metadata()["snapshots"]:
+    # PyIceberg refuses a read that starts after the current snapshot.
+    for snapshot in table.metadata()["snapshots"][:-1]:
         rows = readers.appended(source, snapshot["snapshot-id"])
         assert is_upsert or int(snapshot["summary"]["total-records"]) + len(rows) == len(records)
         check(f"the read after {snapshot['sequence-number']}", rows, records, named)

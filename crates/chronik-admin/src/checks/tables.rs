@@ -17,7 +17,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A table lags after this many commit intervals, and at least [`LAG_MS_MIN`].
 const LAG_INTERVALS_MAX: u64 = 4;
 const LAG_MS_MIN: u64 = 60_000;
-/// The number of tables whose warnings are quoted. The others are counted.
+/// The number of tables whose warnings are quoted, unless the check is named. The others are counted.
 const WARNED_TABLES_MAX: usize = 5;
 
 /// A kind of problem: its level, the subcommand that helps, and the end of a sentence about a table that has it.
@@ -78,7 +78,7 @@ pub(crate) fn check(
         Err(error) => return is_named.then(|| vec![Finding::warning(CHECK, error.to_string())]),
     };
     let mut findings = findings(&found.tables);
-    findings.extend(warnings(&found.tables));
+    findings.extend(warnings(&found.tables, if is_named { usize::MAX } else { WARNED_TABLES_MAX }));
     if !found.tables.iter().any(IcebergTable::lacks_writer) {
         findings.extend(
             found
@@ -116,10 +116,10 @@ fn findings(tables: &[IcebergTable]) -> Vec<Finding> {
 }
 
 /// Returns a finding for each warning of the first tables that have some, and one for all other such tables.
-fn warnings(tables: &[IcebergTable]) -> Vec<Finding> {
+fn warnings(tables: &[IcebergTable], count_max: usize) -> Vec<Finding> {
     let mut warned = tables.iter().filter(|table| table.has_topic && !table.warnings.is_empty());
     let mut findings = Vec::new();
-    for table in warned.by_ref().take(WARNED_TABLES_MAX) {
+    for table in warned.by_ref().take(count_max) {
         let name = table.name();
         findings.extend(table.warnings.iter().map(|warning| Finding {
             advice: Some(format!("chronik table describe {}", shell_quote(name))),
@@ -129,7 +129,7 @@ fn warnings(tables: &[IcebergTable]) -> Vec<Finding> {
     }
     if let count @ 1.. = warned.count() {
         findings.push(Finding {
-            advice: Some("chronik table list".to_owned()),
+            advice: Some("chronik doctor tables".to_owned()),
             ..Finding::warning(
                 CHECK,
                 format!("there are also warnings for {}", counted(count, "other table")),
@@ -173,12 +173,12 @@ mod tests {
     fn each_warning_is_a_finding_up_to_a_number_of_tables() {
         let warned =
             |state| IcebergTable { warnings: vec!["A.".to_owned(), "B.".to_owned()], ..table(state) };
-        let found = warnings(&[table("active"), warned("active"), warned("deleted")]);
+        let found = warnings(&[table("active"), warned("active"), warned("deleted")], WARNED_TABLES_MAX);
         assert_eq!(
             found.iter().map(|it| (it.level, it.sentence.as_str())).collect::<Vec<_>>(),
             [(Level::Warning, "table clicks: A."), (Level::Warning, "table clicks: B.")]
         );
-        let found = warnings(&vec![warned("active"); WARNED_TABLES_MAX + 20]);
+        let found = warnings(&vec![warned("active"); WARNED_TABLES_MAX + 20], WARNED_TABLES_MAX);
         assert_eq!(found.len(), 2 * WARNED_TABLES_MAX + 1);
         assert_eq!(found.last().unwrap().sentence, "there are also warnings for 20 other tables");
     }
