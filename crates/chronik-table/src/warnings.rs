@@ -1,7 +1,7 @@
 //! Tells operators what could make the result of a query wrong or incomplete.
 
 use crate::format::Metadata;
-use crate::rows::{Rewrite, retired, returned_fields, split_fields, widened_key};
+use crate::rows::{Rewrite, retired, reused_columns, split_fields, widened_key};
 use crate::writer::SNAPSHOTS_MAX;
 
 /// The number of fields that are named for each cause.
@@ -34,7 +34,8 @@ pub(crate) fn of(metadata: &Metadata) -> Vec<String> {
                 .to_owned(),
         );
     }
-    for columns in split_fields(&metadata.columns).into_iter().take(FIELDS_MAX) {
+    let mut split = split_fields(&metadata.columns).into_iter();
+    for columns in split.by_ref().take(FIELDS_MAX) {
         let [first, second] =
             columns.map(|(name, kind)| format!("{} ({})", shorten(&name), shorten(&kind.to_string())));
         warnings.push(format!(
@@ -42,10 +43,15 @@ pub(crate) fn of(metadata: &Metadata) -> Vec<String> {
              both. `chronik table rebuild` joins them if one type can hold the other, or once the topic has only one."
         ));
     }
-    let returned = returned_fields(&metadata.columns, &progress.presences, metadata.state.layout.is_upsert);
+    if let count @ 1.. = split.count() {
+        warnings.push(format!(
+            "So have {count} more fields. `chronik table describe` lists their columns, with suffixes."
+        ));
+    }
+    let returned = reused_columns(&metadata.columns, &progress.presences, metadata.state.layout.is_upsert);
     if let Some(columns) = list(&returned.iter().map(|it| shorten(it)).collect::<Vec<_>>()) {
         warnings.push(format!(
-            "The source has dropped a field, and has added one of that name again. The rows from before the drop keep their \
+            "The source has dropped a field, and has used its name or its number again. The rows from before that keep their \
              values in {columns}. If the source lacks those values, update its rows. `chronik table rebuild` ends this warning \
              once the topic has no record from before the drop."
         ));

@@ -294,7 +294,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     if let Some(tables) = plan.tables {
         config.remote.table_memory_bytes = tables.memory_bytes;
         config.remote.table_thread_backlog_bytes = 1;
-        config.settings.iceberg_threads = tables.thread_count;
+        Arc::make_mut(&mut config.settings).iceberg_threads = tables.thread_count;
     }
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
         config.default_address.0.clone_from(&node.host);

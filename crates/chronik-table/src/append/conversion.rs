@@ -109,6 +109,7 @@ impl Conversion {
     pub(super) fn convert(&mut self, batches: &mut Batches) -> Result<(), TableError> {
         self.recent = self.progress.lock().recent;
         let result = self.convert_batches(batches);
+        self.converter.flush();
         let mut progress = self.progress.lock();
         progress.invalid_count =
             progress.invalid_count.saturating_add(std::mem::take(&mut self.invalid_count));

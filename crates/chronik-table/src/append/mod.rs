@@ -14,11 +14,12 @@ use std::sync::Arc;
 use chronik_metadata::{PartitionKey, TABLE_FIELDS_FORMAT};
 use chronik_remote::{RemoteError, RemoteRequest};
 use chronik_types::PartitionIndex;
+use futures_util::TryFutureExt as _;
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 
 use self::conversion::{Batches, Conversion};
-use crate::rows::Converter;
+use crate::rows::{Converter, Rewrite};
 use crate::upsert::Keys;
 use crate::{
     Attempt, Change, Columns, Content, Context, Entry, Loan, Mode, Position, Progress, TableError, Topic,
@@ -120,7 +121,7 @@ pub async fn append(
         failure: None,
     };
     let (work, progress) = (Mutex::new(work), Arc::new(Mutex::new(progress)));
-    let lanes = (0..=loans.len()).map(|_| {
+    let lanes = [None].into_iter().chain(loans.into_iter().map(Some)).map(|loan| {
         let conversion = Conversion::new(
             converter.share(),
             Arc::clone(&progress),
@@ -128,17 +129,19 @@ pub async fn append(
             context.memory_bytes,
             now_ms,
         );
+        // A lane that ends early returns its memory, unless its keys need it.
         run_lane(context, topic, &work, Box::new(conversion))
+            .map_ok(|keys| (loan.filter(|_| keys.is_some()), keys))
     });
-    let lanes = try_join_all(lanes).await?;
-    let is_blocked = lanes.iter().any(|it| it.converter.is_blocked());
-    let keys = lanes.into_iter().filter_map(|it| it.keys).reduce(Keys::merge);
+    let (loans, keys): (Vec<_>, Vec<_>) = try_join_all(lanes).await?.into_iter().unzip();
+    let (loans, keys) =
+        (loans.into_iter().flatten().collect(), keys.into_iter().flatten().reduce(Keys::merge));
     let (Work { positions, added, failure, .. }, (columns, presences)) =
         (work.into_inner(), converter.latest());
     let mut progress = Progress { positions, presences, ..std::mem::take(&mut progress.lock()) };
     match progress.lag(topic) {
         0 => progress.caught_up_ms = now_ms,
-        left if left == lag && !is_blocked => {
+        left if left == lag && Rewrite::of(&columns).is_none_or(|it| !it.blocks_appends()) => {
             let replaced = || TableError::Held("the topic's records are being uploaded again".to_owned());
             return Err(failure.map_or_else(replaced, TableError::from));
         }
@@ -174,7 +177,7 @@ async fn run_lane(
     topic: &Topic,
     work: &Mutex<Work<'_>>,
     mut conversion: Box<Conversion>,
-) -> Result<Box<Conversion>, TableError> {
+) -> Result<Option<Keys>, TableError> {
     loop {
         let taken = work.lock().take();
         if taken.is_empty() {
@@ -203,7 +206,7 @@ async fn run_lane(
         conversion = context.executor.offload(job).await?;
         put_finished(context, work, &mut conversion).await?;
     }
-    Ok(conversion)
+    Ok(conversion.keys)
 }
 
 /// Reads the next batches of a partition. There are none if the bucket no longer has the position, or it is not verified.

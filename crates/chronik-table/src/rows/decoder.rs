@@ -11,7 +11,7 @@ use chronik_schema::{
 use super::cache::Cache;
 use super::evolution::{Mapping, Origin};
 use super::plan::{Placing, set};
-use super::presence::Moment;
+use super::presence::{Moment, Roll};
 use super::shared::View;
 use crate::{Part, Schemas, Value};
 
@@ -39,12 +39,25 @@ pub(super) struct Decoder {
     runs: Runs,
 }
 
-/// Recognizes consecutive records of one partition with one mapping.
+/// Finds the first and the last of consecutive records of one partition with one mapping.
 #[derive(Default)]
 struct Runs {
     mapping_count: u64,
-    /// For keys and for values: the last record's mapping and partition, and whether it had undeclared data.
-    last: [(u64, i32, bool); 2],
+    /// For keys and for values.
+    open: [Option<Run>; 2],
+}
+
+struct Run {
+    /// The mapping, the partition, and whether the records have undeclared data.
+    key: (u64, i32, bool),
+    roll: Arc<Roll>,
+    last: Moment,
+}
+
+impl Run {
+    fn note(&self, view: &View) {
+        view.note(&self.roll, self.last, self.key.2);
+    }
 }
 
 /// A schema that records have used.
@@ -116,6 +129,11 @@ impl Decoder {
         filled.map_err(|cause| format!("cannot decode the value with schema {id}: {cause}"))
     }
 
+    /// Notes the latest records.
+    pub(super) fn flush(&self, view: &View) {
+        self.runs.open.iter().flatten().for_each(|run| run.note(view));
+    }
+
     fn find(&mut self, part: Part, named: Option<SchemaId>) -> &Found {
         self.found.get(&(part, named), || {
             let found = self.schemas.find(part, named).map_err(|cause| match named {
@@ -137,7 +155,7 @@ impl Decoder {
         let known = self.embedded[usize::from(part == Part::Value)].get(text, || {
             let origin = Origin { part, is_embedded: true, order: moment.ms.max(1) };
             let (known, size_bytes) = Known::new(envelope.typed(), origin, false);
-            (text.into(), known, text.len() + size_bytes)
+            (text.into(), known, text.len() + size_bytes + mapping_bytes(view))
         });
         let known = known.as_mut().map_err(|cause| cause.clone())?;
         let decoded = envelope.decode(&known.typed).map_err(|error| error.0)?;
@@ -159,7 +177,7 @@ impl Decoder {
             let origin = Origin { part, is_embedded: false, order: moment.schema.into() };
             let typed = payload.typed(view.columns.typing);
             let (known, size_bytes) = Known::new(typed, origin, schema.format() == Format::Json);
-            (key, known, size_bytes)
+            (key, known, size_bytes + mapping_bytes(view))
         });
         let known = known.as_mut().map_err(|cause| cause.clone())?;
         // Decoding comes first, so that garbage that happens to name a schema adds no columns.
@@ -213,9 +231,13 @@ impl Known {
             Mapped { serial: runs.mapping_count, version: view.version, mapping }
         });
         let mapping = mapping.as_ref().map_err(String::clone)?;
-        let run = (*serial, moment.partition, extra.is_some());
-        if std::mem::replace(&mut runs.last[usize::from(origin.part == Part::Value)], run) != run {
-            view.note(&mapping.roll, moment, extra.is_some());
+        let key = (*serial, moment.partition, extra.is_some());
+        match &mut runs.open[usize::from(origin.part == Part::Value)] {
+            Some(run) if run.key == key => run.last = moment,
+            open => {
+                open.iter().for_each(|ended| ended.note(view));
+                open.insert(Run { key, roll: Arc::clone(&mapping.roll), last: moment }).note(view);
+            }
         }
         if is_null {
             return Ok(fault);
@@ -243,6 +265,11 @@ fn map(
     let name = if origin.part == Part::Key { "key" } else { "value" }.to_owned();
     let only = Member { name, aliases: Vec::new(), number: None, default: None, shape: shape.clone() };
     view.map(origin, &Members::new(vec![only]), values, needs_extra)
+}
+
+/// A mapping also lists the columns that its schema lacks, with their defaults.
+fn mapping_bytes(view: &View) -> usize {
+    view.columns.sources.len() / 2
 }
 
 fn shape_bytes(shape: &Shape) -> usize {

@@ -1,6 +1,7 @@
 //! Adds, widens, replaces and renames columns, so that they hold the fields of a schema. No column changes its position.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chronik_schema::{Member, Members, Scalar, Shape, Typing};
 
@@ -11,7 +12,7 @@ use super::plan::{Placement, Plan};
 use super::presence::{Presences, Roll};
 use super::sources::{Source, Sources, sources};
 use super::types::{Cast, column_type, joined, promoted, value_type};
-use super::{EXTRA, optional, required};
+use super::{EXTRA, LAST_KAFKA_ID, optional, required};
 use crate::{Columns, Field, Part, Type, Value};
 
 /// The columns of a table, including nested ones.
@@ -26,7 +27,7 @@ pub(super) struct Mapping {
     pub(super) placement: Placement,
     /// The position of `kafka_extra`.
     pub(super) extra: Option<usize>,
-    pub(super) roll: Roll,
+    pub(super) roll: Arc<Roll>,
 }
 
 /// The result of [`evolve`].
@@ -88,12 +89,15 @@ pub(super) fn evolve(
         }
     }
     let is_tracked = columns.tracks_fields && members.position(DOCUMENT_ID).is_none();
-    let roll = if is_tracked { evolution.roll } else { Roll::default() };
+    let mut roll = if is_tracked { evolution.roll } else { Roll::default() };
+    // After a rename, a field's column of another type still has the former name.
+    roll.present.sort_unstable();
+    roll.absent.retain(|id| roll.present.binary_search(id).is_err());
     Ok(Evolved {
         outdates_mappings: former != evolution.sources || *fields != *columns.fields,
         is_blocked: evolution.sources.values().any(|it| it.replaces.is_some()),
         columns: Columns { sources, last_field_id: evolution.last_id, ..columns.clone() }.with_fields(fields),
-        mapping: Mapping { placement, extra, roll },
+        mapping: Mapping { placement, extra, roll: roll.into() },
     })
 }
 
@@ -149,6 +153,12 @@ impl Evolution<'_> {
                 .is_some_and(|own| self.rank((it.id, own), fields, member, record.members).is_some())
         };
         let mut default = member.default.clone().filter(|_| !fields.iter().any(is_column));
+        // An older schema shows that an equal number was no rename.
+        for field in fields.iter().filter(|_| member.number.is_some()) {
+            if let Some(source) = self.sources.get_mut(&field.id) {
+                source.is_mixed |= self.tracks_fields && source.former.get(&member.name) > Some(&self.schema);
+            }
+        }
         let field = self.create("", &member.shape);
         if let Some((scalar, default)) = innermost(&member.shape).zip(default.as_mut())
             && let Some(cast) = Cast::new(&value_type(scalar), field.innermost())
@@ -275,6 +285,9 @@ impl Evolution<'_> {
             if let Some((blank, ..)) = named.filter(|(_, held, column)| *held <= column.held_by(form)) {
                 self.replace_blank(fields, blank);
                 at = blank;
+            } else if let Some((other, ..)) = named {
+                let first_id = self.sources[&fields[other].id].field(fields[other].id);
+                self.sources.entry(fields[at].id).or_default().first_id = Some(first_id);
             }
             let source = self.sources.entry(fields[at].id).or_default();
             is_first = held == Held::Values && (is_first || source.held < held);
@@ -295,7 +308,16 @@ impl Evolution<'_> {
             }
             placement.push(at, self.merge(&mut fields[at].kind, &member.shape, &values), form, held);
         }
-        names::assign(fields, &Vec::from_iter(wanted), reserved);
+        // A retired column gives way to a field of its name.
+        let is_in_the_way = |it: &Field| {
+            LAST_KAFKA_ID < it.id
+                && it.name != EXTRA
+                && !self.sources.contains_key(&it.id)
+                && wanted.values().any(|name: &String| name.eq_ignore_ascii_case(&it.name))
+        };
+        let retired = fields.iter().enumerate().filter(|(_, it)| is_in_the_way(it));
+        let retired: Vec<_> = retired.map(|(at, it)| (at, it.name.clone())).collect();
+        names::assign(fields, &Vec::from_iter(wanted.into_iter().chain(retired)), reserved);
         for (at, member, last_schema) in claims {
             self.claim_name(fields, (at, last_schema), member, record, reserved);
         }
@@ -370,6 +392,10 @@ impl Evolution<'_> {
         let is_renamed = source.newest(self.is_embedded) < self.schema
             && source.name != member.name
             && source.numbers.len() <= 1;
+        if self.tracks_fields && !is_new && member.number.is_some() && source.name != member.name {
+            let other = if is_renamed { &source.name } else { &member.name };
+            source.former.entry(other.clone()).or_insert(source.schema.max(self.schema));
+        }
         if is_new || is_renamed {
             let former = std::mem::replace(&mut source.name, member.name.clone());
             if !is_new && member.number.is_none() {

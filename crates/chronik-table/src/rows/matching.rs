@@ -5,7 +5,7 @@ use chronik_schema::{Member, Members, Scalar, Shape};
 use super::blank::Held;
 use super::evolution::Evolution;
 use super::sources::Source;
-use super::types::{joined, promoted, value_type};
+use super::types::{column_type, joined, promoted, value_type};
 use crate::{Field, Type};
 
 impl Evolution<'_> {
@@ -95,9 +95,11 @@ impl Evolution<'_> {
             (Type::Map(entry), Shape::Map(key, shape)) => {
                 entry[0].kind == value_type(*key) && self.fits(&entry[1].kind, source, shape)
             }
+            (_, Shape::Scalar(scalar)) if source.held == Held::Values => {
+                joined(kind, source.has_numbers, *scalar, self.typing).is_some()
+            }
             // A column without values is replaced, not converted.
-            (_, Shape::Scalar(scalar)) => joined(kind, source.has_numbers, *scalar, self.typing)
-                .is_some_and(|wider| source.held == Held::Values || promoted(kind, &wider).is_some()),
+            (_, Shape::Scalar(scalar)) => promoted(kind, &column_type(*scalar, self.typing)).is_some(),
             _ => false,
         }
     }

@@ -27,7 +27,7 @@ pub use self::presence::Presences;
 pub(crate) use self::retired::{retired, without_expired};
 pub use self::rewrite::{Rewrite, Upgrade};
 use self::shared::View;
-pub(crate) use self::sources::{returned_fields, split_fields, widened_key};
+pub(crate) use self::sources::{reused_columns, split_fields, widened_key};
 use crate::{Columns, Field, Mode, Part, Schemas, TableError, Type, Typing, Value, field_id};
 
 /// The number of the columns that every table has.
@@ -212,6 +212,11 @@ impl Converter {
     /// The columns of the last row. Their sources can change while their schema id stays.
     pub fn columns(&self) -> &Columns {
         &self.view.columns
+    }
+
+    /// Adds this thread's last rows to [`latest`](Self::latest).
+    pub fn flush(&self) {
+        self.decoder.iter().for_each(|decoder| decoder.flush(&self.view));
     }
 
     /// The columns of all rows of all threads so far, and when their records have had each field.

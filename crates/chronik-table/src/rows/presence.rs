@@ -69,7 +69,7 @@ impl Presences {
         self.0.is_empty()
     }
 
-    /// Notes the first of consecutive records with one schema. Its undeclared data may be an absent field.
+    /// Notes the first or the last of consecutive records with one schema. Its undeclared data may be an absent field.
     pub(super) fn note(&mut self, roll: &Roll, now: Moment, has_extra: bool) {
         // The records that were converted before a field's first one have lacked it.
         let known = roll.present.iter().chain(&roll.absent).filter_map(|id| self.0.get(id));

@@ -68,13 +68,16 @@ pub(super) struct Source {
     /// The former columns of other types whose empty containers the earlier files are yet to get in this one.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) copies: Vec<i32>,
-    /// The field's first column, if this one has replaced it.
+    /// Whether it may also have the values of another Protobuf field, whose number it has taken.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_mixed: bool,
+    /// The field's first column, if that is another.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) first_id: Option<i32>,
 }
 
 impl Source {
-    /// Identifies the field of the column `id`, also after that is replaced.
+    /// Identifies the field of the column `id`, which is the same in its columns of other types.
     pub(super) fn field(&self, id: i32) -> i32 {
         self.first_id.unwrap_or(id)
     }
@@ -114,9 +117,10 @@ fn for_each_struct<'c>(columns: &'c Columns, mut visit: impl FnMut(&str, Vec<(&'
 pub(crate) fn split_fields(columns: &Columns) -> Vec<[(String, &Type); 2]> {
     let mut found = Vec::new();
     for_each_struct(columns, |path, fields| {
-        let mut seen = BTreeMap::new();
+        let (mut by_name, mut by_field) = (BTreeMap::new(), BTreeMap::new());
         for (field, source) in fields {
-            if let Some(other) = seen.insert((&source.name, source.record, source.is_key), field) {
+            let namesake = by_name.insert((&source.name, source.is_key), field);
+            if let Some(other) = by_field.insert(source.field(field.id), field).or(namesake) {
                 found.push([other, field].map(|it| (format!("{path}{}", it.name), &it.kind)));
             }
         }
@@ -124,15 +128,13 @@ pub(crate) fn split_fields(columns: &Columns) -> Vec<[(String, &Type); 2]> {
     found
 }
 
-/// The paths of the columns whose field was dropped and added again.
-pub(crate) fn returned_fields(columns: &Columns, presences: &Presences, is_upsert: bool) -> Vec<String> {
+/// The paths of the columns that may have the values of a dropped field with the same name or number.
+pub(crate) fn reused_columns(columns: &Columns, presences: &Presences, is_upsert: bool) -> Vec<String> {
     let (ids, mut found) = (presences.returned(is_upsert), Vec::new());
-    if !ids.is_empty() {
-        for_each_struct(columns, |path, fields| {
-            let returned =
-                fields.iter().filter(|(it, source)| ids.binary_search(&source.field(it.id)).is_ok());
-            found.extend(returned.map(|(it, _)| format!("{path}{}", it.name)));
-        });
-    }
+    for_each_struct(columns, |path, fields| {
+        let reused =
+            fields.iter().filter(|(it, own)| own.is_mixed || ids.binary_search(&own.field(it.id)).is_ok());
+        found.extend(reused.map(|(it, _)| format!("{path}{}", it.name)));
+    });
     found
 }

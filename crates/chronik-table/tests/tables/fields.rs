@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_metadata::TABLE_FIELDS_FORMAT;
-use chronik_schema::{Schema, SchemaId};
+use chronik_schema::{Format, Schema, SchemaId};
 use chronik_table::format::metadata_name;
 use chronik_table::{Part, Schemas};
 use serde_json::{Value as Json, json};
 
-use crate::rows::{avro, logical, object, proto};
+use crate::rows::{avro, logical, object, parse, proto, record};
 use crate::source_table::Source::{self, Connect, Plain, Registered};
 use crate::source_table::{Table, connect};
 use crate::world::{APPEND, UPSERT};
@@ -138,6 +138,44 @@ fn name_follows_the_newest_schema_but_not_alternating_records() {
         assert!(table.columns().contains(&format!("x {named}")), "{:?}", table.columns());
     }
     assert_eq!(json!(table.rows()), json!([{"x": 1}, {"x_2": "a"}, {"x": 2}, {"x": 3}]));
+}
+
+#[test]
+fn guess_is_replaced_even_if_it_could_hold_the_value() {
+    let mut table = Table::new(APPEND, &["double", "int64"].map(|kind| Connect(json!([connect("x", kind)]))));
+    table.produce("", 0, &json!({}));
+    table.produce("", 1, &json!({"x": i64::MAX}));
+    table.settle();
+    assert_eq!(table.rows(), [json!({}), json!({"x": i64::MAX})]);
+}
+
+#[test]
+fn retyped_field_stays_named_across_a_rename_of_its_record_or_itself() {
+    let of = |name, field, kind| {
+        Registered(parse(Format::Avro, &record(name, &[(field, json!(kind))]).to_string()))
+    };
+    let mut table =
+        Table::new(APPEND, &[of("A", "x", "int"), of("B", "x", "string"), of("B", "y alias x", "string")]);
+    for (version, value) in [json!({"x": 1}), json!({"x": "a"}), json!({"y": "b"})].iter().enumerate() {
+        table.produce("", version, value);
+        table.settle();
+        assert_eq!(table.warnings().len(), version.min(1));
+    }
+}
+
+#[test]
+fn retired_column_gives_way_to_a_field_of_its_name() {
+    let [narrow, wide] = prices();
+    let mut table = Table::new(APPEND, &[narrow, wide, Registered(avro(&[("price_old", json!("string"))]))]);
+    for (version, value) in
+        [json!({"price": 1}), json!({"price": 2}), json!({"price_old": "a"})].iter().enumerate()
+    {
+        table.produce("", version, value);
+        table.settle();
+    }
+    assert_eq!(table.columns(), ["price double", "price_old_2 int", "price_old string"]);
+    table.expire();
+    assert_eq!(table.columns(), ["price double", "price_old string"]);
 }
 
 #[test]
