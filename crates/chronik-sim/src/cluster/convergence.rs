@@ -222,7 +222,9 @@ impl World {
         while self.share_backlog().is_some() && self.now_ms < end_ms {
             let before = backlogs(self);
             self.run_while(progress_ms, Self::share_backlog);
-            if backlogs(self) == before || !self.checkers.is_ok() {
+            // The group may take as long to resume as any other client.
+            let is_stuck = backlogs(self) == before && self.healed_at_ms + CONVERGENCE_MS_MAX <= self.now_ms;
+            if is_stuck || !self.checkers.is_ok() {
                 break;
             }
         }
