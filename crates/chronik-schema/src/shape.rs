@@ -24,7 +24,7 @@ pub enum Scalar {
     Number,
     /// `Int`.
     Date,
-    /// `Long`, a time of day. It can be negative or exceed a day, because MySQL's `TIME` is also a duration.
+    /// `Long`, a time of day. It can be negative or exceed a day, because some databases also use it for durations.
     Time,
     /// `Long`, without a time zone.
     Timestamp,

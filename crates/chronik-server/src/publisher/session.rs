@@ -80,14 +80,14 @@ impl Session {
             namespaces: String::new(),
             namespace: String::new(),
         };
-        session.configure(settings, authorization, deadline)?;
+        session.configure(settings, authorization.as_ref(), deadline)?;
         Ok(session)
     }
 
     fn configure(
         &mut self,
         settings: &Settings,
-        authorization: Option<Secret>,
+        authorization: Option<&Secret>,
         deadline: Deadline,
     ) -> Result<(), String> {
         let query =
@@ -101,7 +101,7 @@ impl Session {
             let failed = |cause: &str| {
                 format!("v1/config names {} as the catalog's URL, but {cause}", self.quote(url))
             };
-            let moved = server(url, settings, authorization.clone()).map_err(|cause| failed(&cause))?;
+            let moved = server(url, settings, authorization.cloned()).map_err(|cause| failed(&cause))?;
             if authorization.is_some() && !self.server.has_origin_of(url) {
                 return Err(failed(
                     "the token is sent only to the scheme, host and port of iceberg.catalog.url; use those of that URL in the \

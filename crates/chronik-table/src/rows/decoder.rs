@@ -235,7 +235,9 @@ impl Known {
         match &mut runs.open[usize::from(origin.part == Part::Value)] {
             Some(run) if run.key == key => run.last = moment,
             open => {
-                open.iter().for_each(|ended| ended.note(view));
+                if let Some(ended) = open {
+                    ended.note(view);
+                }
                 open.insert(Run { key, roll: Arc::clone(&mapping.roll), last: moment }).note(view);
             }
         }

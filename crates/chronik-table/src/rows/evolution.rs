@@ -19,7 +19,7 @@ use crate::{Columns, Field, Part, Type, Value};
 const COLUMNS_MAX: usize = 4_000;
 /// The size of [`Columns::sources`], which every version of the table repeats.
 const SOURCES_BYTES_MAX: usize = 1 << 20;
-/// Every document of MongoDB has this field. Their schemas are derived from their values.
+/// The documents of a database without schemas have this field. Debezium derives a schema from each.
 const DOCUMENT_ID: &str = "_id";
 
 /// Where the values of one schema go.
@@ -317,7 +317,7 @@ impl Evolution<'_> {
         };
         let retired = fields.iter().enumerate().filter(|(_, it)| is_in_the_way(it));
         let retired: Vec<_> = retired.map(|(at, it)| (at, it.name.clone())).collect();
-        names::assign(fields, &Vec::from_iter(wanted.into_iter().chain(retired)), reserved);
+        names::assign(fields, &wanted.into_iter().chain(retired).collect::<Vec<_>>(), reserved);
         for (at, member, last_schema) in claims {
             self.claim_name(fields, (at, last_schema), member, record, reserved);
         }

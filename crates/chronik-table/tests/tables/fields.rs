@@ -14,7 +14,7 @@ use crate::source_table::Source::{self, Connect, Plain, Registered};
 use crate::source_table::{Table, connect};
 use crate::world::{APPEND, UPSERT};
 
-/// The schema that Debezium derives from a document of MongoDB. It declares a null as a string.
+/// The schema that Debezium derives from a document. It declares a null as a string.
 pub(crate) fn derived(value: &Json) -> Json {
     match value {
         Json::Null | Json::String(_) => json!({"type": "string"}),
@@ -57,7 +57,7 @@ fn incremental_read_finds_each_value_of_a_widened_field_until_its_snapshots_expi
             table.produce("", version, &json!({"price": price}));
             table.settle();
         }
-        let rows = Json::from_iter(table.appended_after(Some(0)).unwrap().into_values());
+        let rows: Json = table.appended_after(Some(0)).unwrap().into_values().collect();
         assert_eq!(rows, json!([{"price_old": 20}, {"price_old": 30}, {"price": 40.0}]));
         assert!(table.warnings()[0].contains("the column price_old instead of price."));
         table.expire();
@@ -76,7 +76,7 @@ fn incremental_read_does_not_cross_a_rebuild() {
     table.node.rebuild().unwrap();
     table.settle();
     assert_eq!(table.appended_after(Some(0)), None);
-    assert_eq!(Vec::from_iter(table.appended_after(None).unwrap().into_values()), table.rows());
+    assert_eq!(table.appended_after(None).unwrap().into_values().collect::<Vec<_>>(), table.rows());
     let metadata = table.node.metadata();
     assert_eq!((metadata.hidden_count, table.rows_at(&metadata, &metadata.snapshots[1])), (0, table.rows()));
 }
@@ -211,7 +211,7 @@ fn warns_after(is_upsert: bool, is_embedded: bool, versions: &[usize]) -> bool {
         if is_embedded {
             Connect(names.iter().map(|it| connect(it, "int32")).collect())
         } else {
-            Registered(avro(&Vec::from_iter(names.iter().map(|it| (*it, json!("int"))))))
+            Registered(avro(&names.iter().map(|it| (*it, json!("int"))).collect::<Vec<_>>()))
         }
     });
     let mut table = Table::new(if is_upsert { UPSERT } else { APPEND }, &sources);
@@ -244,7 +244,7 @@ fn renumbered_protobuf_fields_keep_their_values_and_a_reused_number_gets_a_new_c
     });
     let (mut table, mut expected) = (Table::new(APPEND, &sources), Vec::new());
     for version in [0, 1, 2, 3, 4, 1, 0] {
-        expected.push(Json::from_iter(names[version].iter().map(|it| (*it, *it))));
+        expected.push(names[version].iter().map(|it| (*it, *it)).collect::<Json>());
         table.produce("", version, &expected[expected.len() - 1]);
     }
     table.settle();

@@ -44,7 +44,9 @@ fn backfill(layout: Layout, spare_steps: usize, context: impl FnOnce(Context) ->
         most = most.max(jobs.lock().len());
         // The newest job runs first, so that lanes overtake each other.
         let job = jobs.lock().pop_back();
-        job.into_iter().for_each(|job| job());
+        if let Some(job) = job {
+            job();
+        }
     }
 }
 

@@ -202,7 +202,7 @@ impl History {
             });
             proto(&format!(
                 "message Value {{ int32 id = 1; {} }} message Inner {{ int32 n = 1; }}",
-                String::from_iter(fields)
+                fields.collect::<String>()
             ))
         };
         let json = |value: &Json| {
@@ -277,7 +277,7 @@ impl History {
         let rows = metadata.snapshots.last().map(|it| self.table.scan(&metadata, it)).unwrap_or_default();
         let expected: BTreeSet<_> =
             if is_upsert { self.latest.values().collect() } else { self.records.keys().collect() };
-        assert_eq!(BTreeSet::from_iter(rows.keys()), expected);
+        assert_eq!(rows.keys().collect::<BTreeSet<_>>(), expected);
         self.check_rows(&rows, &named, false);
         // Each later start reads a part of these rows.
         let appended = self.table.appended_after(None).unwrap();
