@@ -72,7 +72,7 @@ def produce(readers: Readers, table: Table, encoding: str, types: dict[str, str]
 def check(label: str, rows: list[Row], records: list[Row], named: set[str]) -> None:
     for raw, row in zip(rows, present(rows), strict=True):
         # Plain JSON has the subject's latest schema, which may lack a field.
-        row |= json.loads(row.pop("kafka_extra", "{}"))
+        row.update(json.loads(row.pop("kafka_extra", "{}")))
         values = {name: it for name, it in records[raw["kafka_offset"]].items() if it not in (None, [])}
         context = f"{label}: {row} for {values}; doctor names {named}"
         for name, value in values.items():
