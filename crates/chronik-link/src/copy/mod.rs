@@ -235,6 +235,8 @@ impl PartitionCopy {
                 Some(theirs) if fetch.offset < log.end && theirs.base_offset < log.end => {
                     let differs = |ours| !is_same(&ours, &theirs, log.is_compacted);
                     if theirs.last_offset() != Some(fetch.offset) || last_header?.is_some_and(differs) {
+                        // A corrupt batch would look like a truncation.
+                        theirs.check_crc(&batches).map_err(LinkError::InvalidBatch)?;
                         return Ok(Outcome::Suspect(Suspect::Diverged));
                     }
                     batches.advance(theirs.size_bytes);

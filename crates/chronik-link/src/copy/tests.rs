@@ -1,6 +1,6 @@
 use std::ops::Range;
 
-use chronik_protocol::records::{BatchBuilder, BatchOptions};
+use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchBuilder, BatchOptions};
 
 use super::*;
 use crate::legacy::convert;
@@ -121,5 +121,26 @@ fn marker_is_missing_only_if_the_transaction_stays_open() {
     for (now, stable, expected) in [(0, 8, false), (20_000, 10, false), (40_000, 8, false), (70_000, 8, true)]
     {
         assert_eq!(copy.lacks_marker(MonotonicMs(now), &LOG, Offset(stable)), expected, "{now}");
+    }
+}
+
+#[test]
+fn corrupt_batch_of_the_source_is_no_evidence_of_a_truncation() {
+    // Its producer id, its base sequence, and a record, which the mirror already has.
+    for (position, is_usable) in [(50, false), (56, false), (BATCH_HEADER_BYTES + 6, true)] {
+        let (mut copy, mut bytes) = (assigned(), last().to_vec());
+        bytes[position] ^= 2;
+        let fetch = copy.next_fetch(&LOG).unwrap();
+        let data = PartitionData { high_watermark: 10, ..Default::default() };
+        let outcome = copy.on_response(
+            TimestampMs(0),
+            &fetch,
+            &LOG,
+            &data,
+            convert(bytes.into()),
+            first_header(&last()),
+        );
+        assert_eq!(matches!(outcome, Err(LinkError::InvalidBatch(_))), !is_usable, "{position}: {outcome:?}");
+        assert_eq!(copy.is_verified(), is_usable, "{position}");
     }
 }

@@ -159,7 +159,10 @@ pub(super) async fn source_header(
         return Err(LinkError::Code(data.error_code));
     }
     let converted = legacy::convert(data.records.unwrap_or_default());
-    converted.error.map_or_else(|| first_header(&converted.batches), Err)
+    let header = converted.error.map_or_else(|| first_header(&converted.batches), Err)?;
+    // A corrupt batch would look like a truncation.
+    header.map(|it| it.check_crc(&converted.batches)).transpose().map_err(LinkError::InvalidBatch)?;
+    Ok(header)
 }
 
 /// Returns the commands that commit a reset. Before format 17, they only begin its epoch, and the followers learn of it
