@@ -332,6 +332,13 @@ fn flags_of(levels: &[&ArgMatches]) -> Result<Flags, ConfigError> {
             .ok_or_else(|| ConfigError::Arguments("--override needs NAME=VALUE".to_owned()))?;
         Ok((name.trim().to_owned(), value.to_owned()))
     };
+    let is_toml =
+        |path: &String| Path::new(path).extension().is_some_and(|it| it.eq_ignore_ascii_case("toml"));
+    if let Some(path) = value("file").filter(is_toml) {
+        let text =
+            format!("the FILE argument must be a Kafka properties file; write --config {path} instead");
+        return Err(ConfigError::Arguments(text));
+    }
     let properties = levels.iter().rev().find_map(|level| {
         let by_flag = value_in(level, "properties").map(|path| (path, "--properties"));
         by_flag.or_else(|| Some((value_in(level, "file")?, "the FILE argument")))

@@ -61,6 +61,7 @@ fn toml_file_gives_kafka_settings_their_verdicts_and_rejects_typos() {
     for line in ["num.partition = 1", "create.topic.policy.class.name = 'a.B'"] {
         assert_refused("--config c.toml", "", &[("c.toml", line)], &["c.toml"]);
     }
+    assert_refused("c.TOML", "", &[("c.TOML", "[num]\npartitions = 6")], &["--config c.TOML"]);
 }
 
 #[test]
