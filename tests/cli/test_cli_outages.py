@@ -81,6 +81,8 @@ def test_cli_leads_with_the_lost_quorum(binary: Path) -> None:
             done = tool.run(*command)
             assert re.search(rb"the metadata is .* old", done.stderr), done
             assert b"active" not in done.stdout, done
+        done = tool.run("node", "remove", "3", "--yes", "--timeout", "10s")
+        assert done.returncode != 0 and b"the metadata quorum is lost" in done.stderr, done
         findings = tool.json("doctor", code=10)["findings"]
         expect("advice", [(at, it["check"]) for at, it in enumerate(findings) if it["advice"]], [(0, "quorum")])
         assert "advertised" not in {it["check"] for it in findings}

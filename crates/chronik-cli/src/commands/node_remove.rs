@@ -47,9 +47,15 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let node = arguments.node;
-    // Validate first, so that every obstacle is reported before the confirmation prompt.
-    session.execute(|client, deadline| remove_node(client, node, true, deadline))?;
     let mut found = session.execute(member_nodes)?;
+    if found.iter().any(|member| member.stale_warning.is_some()) {
+        warn([
+            "the metadata quorum is lost, and a removal needs it; 'chronik status' names the nodes to start"
+                .to_owned(),
+        ]);
+    }
+    // Every obstacle is reported before the confirmation prompt.
+    session.execute(|client, deadline| remove_node(client, node, true, deadline))?;
     warn(removal_consequences(&session.connect()?, &found, node));
     found.retain(|member| member.node == node);
     // A node that has never registered, or is only a controller, has no records.
