@@ -80,14 +80,14 @@ impl Recovery<'_> {
         checkpoint.holes.iter().copied().filter(is_open).collect()
     }
 
-    /// Discards the checkpoint if a new segment has its offsets. The journal has then lost the entry of a truncation.
+    /// Discards the checkpoint if a new segment starts before its end. The journal has then lost the entry of a truncation.
     pub(super) fn discard_outdated_checkpoint(&mut self) {
         let Some(checkpoint) = &self.prior.checkpoint else { return };
-        let start = checkpoint.holes.iter().copied().fold(checkpoint.log_start_offset, i64::min);
+        let start = checkpoint.log_start_offset;
         let is_new = |((base_offset, extension), len): (&(i64, String), &u64)| {
             extension == names::LOG
                 && 0 < *len
-                && (start..checkpoint.log_end_offset).contains(base_offset)
+                && *base_offset < checkpoint.log_end_offset
                 && self.known_segment(*base_offset).is_none()
         };
         let is_explained =

@@ -85,6 +85,19 @@ fn records_that_were_fetched_again_outlast_the_deletion_of_the_journal() {
 }
 
 #[test]
+fn records_before_the_checkpointed_start_outlast_the_deletion_of_the_journal() {
+    let node = Node::new(LogConfig::default());
+    node.log().truncate_fully_and_start_at(now_at(0), Offset(9)).unwrap();
+    node.manager.shutdown(now_at(0)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    node.log().truncate_to(now_at(0), Offset(0)).unwrap();
+    append_values(&node.log(), 3);
+    delete_journals(&node);
+    let log = node.restart(Crash::Process, "boot-1").log();
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(3)));
+}
+
+#[test]
 fn a_discarded_checkpoint_still_shows_that_the_first_segment_is_missing() {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);
