@@ -26,6 +26,7 @@ const LINK: &str = "move";
 const GROUP: &str = "moving";
 /// The actions of `AlterLink`.
 const CREATE: i8 = 0;
+const ALTER: i8 = 1;
 const PROMOTE: i8 = 2;
 const RESUME: i8 = 3;
 /// The first version of `AlterLink` with topic configs.
@@ -39,6 +40,8 @@ const LOW_BYTES_PER_SECOND: i64 = 20_000;
 const PROMOTION_MS: i32 = 8_000;
 /// For how long the destination has faults during the promotions.
 const FAULTS_MS: u64 = 12_000;
+/// After how long the operator lifts the link's rate, which a backlog of large records needs.
+const LIMITED_MS: u64 = 45_000;
 
 pub(super) struct Operator {
     bytes_per_second: i64,
@@ -202,11 +205,15 @@ impl World {
             self.retry(|source| source.destination()?.not_started().map_or(Ok(()), Err))?;
             self.destination()?.elect_if_offline();
         }
-        let heal_at_ms = self.now_ms + FAULTS_MS;
+        let (heal_at_ms, lift_at_ms) = (self.now_ms + FAULTS_MS, self.now_ms + LIMITED_MS);
         self.retry(|source| {
             if heal_at_ms <= source.now_ms && !source.destination()?.is_healed {
                 source.destination()?.heal();
                 source.destination()?.elect_if_offline();
+            }
+            if lift_at_ms <= source.now_ms {
+                // The promotion reports whatever is wrong with the link.
+                source.alter_link(&AlterLinkRequestV1 { bytes_per_second: 0, ..action(ALTER) }).ok();
             }
             source.promote(&topics).map_err(|cause| format!("the promotion is refused: {cause}"))
         })?;
