@@ -21,8 +21,11 @@ pytestmark = [
 
 
 def await_rows(readers: Readers, table: Table, expected: list[Row]) -> None:
-    for reader in ("pyiceberg", "duckdb"):
-        until_reported(lambda it=reader: expect_rows(it, present(readers.rows(it, table.in_catalog())), expected))
+    def check() -> None:
+        for reader in ("pyiceberg", "duckdb"):
+            expect_rows(reader, present(readers.rows(reader, table.in_catalog())), expected)
+
+    until_reported(check)
 
 
 def test_incremental_read_has_each_value_of_a_widened_field(single: TableSite, readers: Readers) -> None:
@@ -31,7 +34,7 @@ def test_incremental_read_has_each_value_of_a_widened_field(single: TableSite, r
     read = table.snapshot()["snapshot-id"]
     table.commit(avro(readers, table, record(price="int"), [{"price": 20}, {"price": 30}]))
     table.commit(avro(readers, table, record(price="double"), [{"price": 40.0}]))
-    expected = [{"price_old": 20}, {"price_old": 30}, {"price": 40.0}]
+    expected: list[Row] = [{"price_old": 20}, {"price_old": 30}, {"price": 40.0}]
     expect_rows("the read", present(readers.appended(table.in_catalog(), read)), expected)
     assert "price_old instead of price" in table.warnings()
     table.configure({"iceberg.snapshot.retention.ms": "1000"})

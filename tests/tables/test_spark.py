@@ -87,7 +87,7 @@ def test_widened_columns_cover_all_rows(single: TableSite, readers: Readers) -> 
     ):
         price = {"type": "bytes", "logicalType": "decimal", "precision": digits, "scale": scale}
         table.commit(avro(readers, table, record(price=price, weight=weight, count=count), [row]))
-    replaced = [{"price_old": Decimal("19.99"), "weight_old": 2}, {"price_old": None, "weight_old": None}]
+    replaced: list[Row] = [{"price_old": Decimal("19.99"), "weight_old": 2}, {"price_old": None, "weight_old": None}]
     expect_rows("the table", selected(readers, table), [row | it for row, it in zip(rows, replaced, strict=True)])
 
 

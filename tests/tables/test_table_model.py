@@ -45,7 +45,9 @@ def history(choices: random.Random) -> Iterator[tuple[dict[str, str], Row]]:
         elif step % 2:
             types[name] = choices.choice(["double", *TYPES])
         values = {name: TYPES[kind][0](10 * step + at) for at, (name, kind) in enumerate(types.items())}
-        blank = {name: [] if kind == "list" else None for name, kind in types.items() if choices.random() < 0.3}
+        blank: dict[str, Any] = {
+            name: [] if kind == "list" else None for name, kind in types.items() if choices.random() < 0.3
+        }
         yield dict(types), {"id": step} | values | blank
 
 

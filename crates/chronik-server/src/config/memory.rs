@@ -270,7 +270,8 @@ mod tests {
     #[test]
     fn table_threads_follow_the_cores_and_the_memory_unless_they_are_set() {
         let threads = |flags: &[&str], core_count, memory_gib: u64| {
-            let mut config = fitted(flags, memory_gib * 1_024 * MIB);
+            let mut config = loaded(flags);
+            config.memory_bytes = Some(memory_gib * 1_024 * MIB);
             config.choose_threads(core_count);
             config.iceberg_threads
         };
