@@ -322,7 +322,7 @@ fn failed_downgrade_waits_for_a_classic_record() {
     let before = group.log.len();
     group.advance(1_000);
     assert_eq!(group.log.len(), before);
-    let assigned = assignment(&[0, 1], Some(Bytes::new()));
+    let assigned = assignment(ALL, Some(Bytes::new()));
     group.send_sync("g", 3, &classic, &[(&classic, str::from_utf8(&assigned).unwrap())]);
     group.advance(1_000);
     assert!(group.log.iter().any(|record| record.key[1] == 3 && record.value.is_none()));
