@@ -185,7 +185,9 @@ def test_cli_and_apply_files_take_units_and_list_them(binary: Path, tmp_path: Pa
             ("retention=6M", "ambiguous"),
             ("segment.bytes=10G", "the maximum is 2147483647"),
         ]:
-            assert cause in tool.error_text("topic", "alter", topic, setting, "--yes", code=2)
+            assert cause in tool.error_text("topic", "alter", topic, setting, "--yes", code=1)
+        file.write_text(f"topics:\n- name: {topic}\n  config:\n    retention: soon\n")
+        assert "the units ms" in tool.error_text("apply", "--file", str(file), "--yes", code=1)
 
 
 def test_server_takes_units_in_every_source_and_describes_plain_numbers(binary: Path, tmp_path: Path) -> None:

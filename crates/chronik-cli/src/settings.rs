@@ -2,21 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_admin::{parse_integer, parse_size, without_units};
+use chronik_admin::{AdminError, parse_integer, parse_size, without_units};
 
+use crate::error::CliError;
 use crate::output::note;
 
 /// A setting and its new value. `None` restores the cluster default.
 pub(crate) type Change = (String, Option<String>);
 
 /// Splits arguments into distinct names and settings. Arguments that contain `=` are settings, and must not conflict.
-pub(crate) fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), String> {
+pub(crate) fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), CliError> {
     let (settings, names): (Vec<&String>, Vec<&String>) = words.iter().partition(|word| word.contains('='));
     let changes: Vec<Change> = settings.into_iter().map(|word| parse(word)).collect::<Result<_, _>>()?;
     let mut values = BTreeMap::new();
     for (name, value) in &changes {
         if values.insert(name, value).is_some_and(|earlier| earlier != value) {
-            return Err(format!("{name} is given twice with different values; remove one of them"));
+            return Err(CliError::Usage(format!(
+                "{name} is given twice with different values; remove one of them"
+            )));
         }
     }
     let mut seen = BTreeSet::new();
@@ -37,13 +40,16 @@ pub(crate) fn take_count<N: TryFrom<u32>>(
         .ok_or_else(|| format!("{name}=N requires a positive integer"))
 }
 
-/// Parses `NAME=VALUE`. Durations and sizes may have units (`30d`, `10GB`). An empty value unsets the setting.
-pub(crate) fn parse(text: &str) -> Result<Change, String> {
+/// Parses `NAME=VALUE`. Durations and sizes may have units (`30d`, `10GB`). An empty value unsets the setting. An invalid
+/// value has the same exit code as one that the cluster rejects.
+pub(crate) fn parse(text: &str) -> Result<Change, CliError> {
     let Some((name, value)) = text.split_once('=').map(|(name, value)| (name.trim(), value.trim())) else {
-        return Err(format!("invalid setting '{text}'; expected NAME=VALUE, such as retention.ms=7d"));
+        return Err(CliError::Usage(format!(
+            "invalid setting '{text}'; expected NAME=VALUE, such as retention.ms=7d"
+        )));
     };
     if name.is_empty() {
-        return Err(format!("invalid setting '{text}': the name before '=' is missing"));
+        return Err(CliError::Usage(format!("invalid setting '{text}': the name before '=' is missing")));
     }
     if value.is_empty() {
         return Ok((full_name(name).to_owned(), None));
@@ -55,7 +61,8 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
         "retention" => retention(value),
         name => (name, without_units(name, value)),
     };
-    let number = number.map_err(|cause| format!("invalid value '{value}' for {name}: {cause}"))?;
+    let invalid = |cause| AdminError::Invalid(format!("invalid value '{value}' for {name}: {cause}"));
+    let number = number.map_err(|cause| CliError::Rejected(invalid(cause)))?;
     Ok((name.to_owned(), Some(number)))
 }
 
@@ -110,7 +117,7 @@ mod tests {
     #[test]
     fn units_are_parsed_and_formatted() {
         let check = |text: &str, name: &str, value: Option<&str>| {
-            assert_eq!(parse(text), Ok((name.to_owned(), value.map(ToOwned::to_owned))), "{text}");
+            assert_eq!(parse(text).unwrap(), (name.to_owned(), value.map(ToOwned::to_owned)), "{text}");
         };
         check("retention=30d", "retention.ms", Some("2592000000"));
         check("retention=10GB", "retention.bytes", Some("10000000000"));
@@ -118,8 +125,8 @@ mod tests {
         check("retention=30m", "retention.ms", Some("1800000"));
         check("retention=1y", "retention.ms", Some("31536000000"));
         check("retention=10G", "retention.bytes", Some("10737418240"));
-        assert!(parse("retention=6M").unwrap_err().contains("ambiguous"));
-        assert!(parse("retention=soon").unwrap_err().contains("the units ms, s"));
+        assert!(parse("retention=6M").unwrap_err().to_string().contains("ambiguous"));
+        assert!(parse("retention=soon").unwrap_err().to_string().contains("the units ms, s"));
         check("retention.ms=1,500", "retention.ms", Some("1500"));
         check("retention.ms=-1", "retention.ms", Some("-1"));
         check("segment.bytes=64MiB", "segment.bytes", Some("67108864"));
@@ -132,7 +139,6 @@ mod tests {
         assert_eq!(format_value("segment.ms", "5400000"), "90m");
         assert_eq!(format_value("flush.ms", "9223372036854775807"), "9223372036854775807");
         assert_eq!(format_value("segment.bytes", "60000"), "60000");
-        parse("=1").unwrap_err();
-        parse("retention").unwrap_err();
+        assert_eq!(["=1", "retention", "retention=x"].map(|it| parse(it).unwrap_err().code()), [2, 2, 1]);
     }
 }

@@ -60,11 +60,13 @@ pub struct LineError {
     pub line: usize,
     /// The cause and the remedy.
     pub message: String,
+    /// Whether the line is well-formed, and has a value that the cluster would reject.
+    pub is_rejection: bool,
 }
 
 impl LineError {
     /// Creates the error.
     pub fn new(line: usize, message: impl Into<String>) -> Self {
-        Self { line, message: message.into() }
+        Self { line, message: message.into(), is_rejection: false }
     }
 }

@@ -188,7 +188,7 @@ fn check_factors(
              run: chronik topic alter {} replicas={value}",
             shell_quote(name)
         );
-        (usize::try_from(value) != Ok(current)).then_some(LineError { line, message })
+        (usize::try_from(value) != Ok(current)).then(|| LineError::new(line, message))
     });
     Ok(errors.collect())
 }

@@ -135,8 +135,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
     match command {
         Command::Get(get) => show(session, &get),
         Command::Set(set) => {
-            let changes = set.settings.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>();
-            let changes = changes.map_err(CliError::Usage)?;
+            let changes = set.settings.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
             let resource = set.target.resource(session)?;
             change(session, &resource, &changes, set.confirmation)
         }

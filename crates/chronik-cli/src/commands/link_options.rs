@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use chronik_admin::LinkOptions;
+use chronik_admin::{AdminError, LinkOptions};
 use chronik_client::{
     DEFAULT_PORT, VariableLookup, is_provider_setting, link_settings, parse_addresses, parse_properties,
     resolve_placeholders, unused_security_settings,
@@ -15,7 +15,7 @@ use super::name_patterns;
 use crate::confirm::Confirmation;
 use crate::error::CliError;
 use crate::output::note;
-use crate::settings::{self, Change};
+use crate::settings;
 use crate::text_file;
 
 /// What a link copies, from where, and how fast.
@@ -36,8 +36,8 @@ pub(crate) struct Options {
     exclude_topics: Option<String>,
     /// Set a config on all mirrors instead of the source's, such as local.retention.ms=1h. An empty value removes it.
     /// Can be repeated.
-    #[arg(long, value_parser = settings::parse, value_name = "NAME=VALUE")]
-    topic_config: Vec<Change>,
+    #[arg(long, value_name = "NAME=VALUE")]
+    topic_config: Vec<String>,
     /// Copy the offsets and configs of the groups whose whole ids match. A new link copies those of all groups.
     #[arg(long, value_parser = regex, value_name = "REGEX")]
     groups: Option<String>,
@@ -65,6 +65,13 @@ impl Options {
 
     /// Parses the addresses and reads the files.
     pub(super) fn load(self, confirmation: Confirmation) -> Result<LinkOptions, CliError> {
+        let topic_configs = self.topic_config.iter().map(|text| settings::parse(text));
+        let topic_configs = topic_configs.collect::<Result<_, _>>().map_err(|error| match error {
+            CliError::Rejected(cause) => {
+                CliError::Rejected(AdminError::Invalid(format!("--topic-config: {cause}")))
+            }
+            other => other,
+        })?;
         let sources = self.source.map(|text| parse_addresses(&text, DEFAULT_PORT)).transpose();
         let settings = self.source_config.map(|file| read_settings(&file, &|name| std::env::var(name).ok()));
         Ok(LinkOptions {
@@ -72,7 +79,7 @@ impl Options {
             settings: settings.transpose()?,
             topics_regex: self.topics,
             excluded_topics_regex: self.exclude_topics,
-            topic_configs: self.topic_config,
+            topic_configs,
             is_preview: !confirmation.dry_run,
             groups_regex: self.groups,
             bytes_per_second: self.rate,

@@ -60,7 +60,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let mut words = arguments.words.clone();
     words.extend(arguments.partitions.map(|count| format!("partitions={count}")));
     words.extend(arguments.replicas.map(|count| format!("replicas={count}")));
-    let (mut names, mut changes) = split(&words).map_err(CliError::Usage)?;
+    let (mut names, mut changes) = split(&words)?;
     if names.is_empty() || changes.is_empty() {
         return Err(usage(
             "a topic and a change are required, for example: chronik topic alter orders retention=14d",

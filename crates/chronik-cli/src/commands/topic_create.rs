@@ -50,7 +50,7 @@ struct Failure {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let (names, mut configs) = split(&arguments.words).map_err(CliError::Usage)?;
+    let (names, mut configs) = split(&arguments.words)?;
     if names.is_empty() {
         return Err(CliError::Usage(
             "a topic name is required, for example: chronik topic create refunds -p 6 --if-not-exists"

@@ -16,6 +16,7 @@ use chronik_security::{
 };
 
 use super::yaml::{self, Node, Value};
+use crate::error::CliError;
 use crate::settings;
 
 /// The maximum number of ACLs that a file's lists may expand to.
@@ -167,8 +168,10 @@ fn add_configs(prefix: &str, mapping: &Node, configs: &mut DeclaredValues<String
             }
             Value::Text(_) | Value::List(_) => {
                 let text = node.items().iter().map(Node::text).collect::<Result<Vec<_>, _>>()?.join(",");
-                let (key, value) =
-                    settings::parse(&format!("{key}={text}")).map_err(|message| node.error(message))?;
+                let (key, value) = settings::parse(&format!("{key}={text}")).map_err(|error| LineError {
+                    is_rejection: matches!(error, CliError::Rejected(_)),
+                    ..node.error(error.to_string())
+                })?;
                 insert(configs, key, node, Some(value.unwrap_or_default()))?;
             }
         }

@@ -67,8 +67,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     };
     let text = text.map_err(|source| CliError::File { path: name.clone(), source })?;
     let directory = path.parent().unwrap_or(path);
-    let mut declared = file::parse(&text, &|location| read_password(directory, location))
-        .map_err(|errors| CliError::Usage(report(&name, errors, UNCHANGED)))?;
+    let mut declared =
+        file::parse(&text, &|location| read_password(directory, location)).map_err(|errors| {
+            let is_rejection = errors.iter().all(|error| error.is_rejection);
+            let text = report(&name, errors, UNCHANGED);
+            if is_rejection { CliError::Rejected(AdminError::Invalid(text)) } else { CliError::Usage(text) }
+        })?;
     if let Some(count) = arguments.replicas_max {
         cap_replicas(&mut declared, count);
     }
@@ -150,7 +154,7 @@ fn read_password(directory: &Path, location: PasswordLocation<'_>) -> Result<Sec
 fn report(name: &str, mut errors: Vec<LineError>, outcome: &str) -> String {
     errors.sort();
     errors.dedup();
-    for LineError { line, message } in errors.iter().take(SHOWN_ERRORS_MAX) {
+    for LineError { line, message, .. } in errors.iter().take(SHOWN_ERRORS_MAX) {
         note(&format!("{name}, line {line}: {message}"));
     }
     format!("cannot apply {name} because of {}; {outcome}", counted(errors.len(), "error"))
