@@ -85,7 +85,9 @@ def test_consumer_gets_all_records_of_each_new_topic(
     topic = Topic.create(brokers, name=NAME)
     write(topic, values("old", 5))
     group = {"group.id": "billing", "group.protocol": protocol} if protocol else {}
-    consumer = clients.consumer(library, NAME, {"bootstrap.servers": brokers.bootstrap} | group)
+    # A request that is in flight at the suspension would otherwise create the topic.
+    settings = {"bootstrap.servers": brokers.bootstrap, "allow.auto.create.topics": "false"}
+    consumer = clients.consumer(library, NAME, settings | group)
     consumer.expect_next(values("old", 5))
     for written in (values("second", 10), values("third", 20)):
         with suspended([consumer]):
