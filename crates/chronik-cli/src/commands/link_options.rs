@@ -66,11 +66,9 @@ impl Options {
     /// Parses the addresses and reads the files.
     pub(super) fn load(self, confirmation: Confirmation) -> Result<LinkOptions, CliError> {
         let topic_configs = self.topic_config.iter().map(|text| settings::parse(text));
-        let topic_configs = topic_configs.collect::<Result<_, _>>().map_err(|error| match error {
-            CliError::Rejected(cause) => {
-                CliError::Rejected(AdminError::Invalid(format!("--topic-config: {cause}")))
-            }
-            other => other,
+        let topic_configs = topic_configs.collect::<Result<_, _>>().map_err(|error| {
+            let CliError::Rejected(cause) = error else { return error };
+            CliError::Rejected(AdminError::Invalid(format!("--topic-config: {cause}")))
         })?;
         let sources = self.source.map(|text| parse_addresses(&text, DEFAULT_PORT)).transpose();
         let settings = self.source_config.map(|file| read_settings(&file, &|name| std::env::var(name).ok()));
