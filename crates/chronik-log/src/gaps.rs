@@ -236,9 +236,9 @@ impl Log {
         missing(self.gaps_in(view).into_iter().find(|gap| offset < gap.end && gap.end <= next))
     }
 
-    /// Fails if a gap after `offset` awaits its repair. It may have had the markers of earlier transactions.
+    /// Fails if a gap after `offset` awaits its repair, or is in the bucket. It may have had the markers of earlier transactions.
     pub(crate) fn check_no_gap_after(&self, offset: Offset) -> Result<(), LogError> {
-        if self.guarded_below.load(Ordering::Acquire) != AWAITING_REPAIR {
+        if self.guarded_below.load(Ordering::Acquire) <= offset.get() {
             return Ok(());
         }
         missing(self.gaps().into_iter().find(|gap| offset < gap.end))

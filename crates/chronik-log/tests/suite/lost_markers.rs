@@ -159,6 +159,27 @@ fn transactions_keep_their_outcomes_if_a_zeroed_range_had_their_markers() {
 }
 
 #[test]
+fn records_before_an_uploaded_gap_are_left_to_the_bucket_which_knows_their_outcome() {
+    let node = run(file_backed(small_segments()), "c");
+    let (base_offset, _) = write(&node, "t|[A]|.|.");
+    let node = run(node, "c");
+    for extension in ["log", "txnindex"] {
+        node.disk.remove_file(&segment(base_offset, extension)).unwrap();
+    }
+    let log = run(node, "K").log();
+    log.guard_gaps(Offset::ZERO);
+    log.accept_gaps(&log.gaps(), log.log_end_offset()).unwrap();
+    let request = ReadRequest {
+        start_offset: Offset::ZERO,
+        max_bytes: 1,
+        at_least_one_batch: true,
+        upper_bound_offset: log.log_end_offset(),
+    };
+    assert!(matches!(log.read_committed(request), Err(LogError::Missing { .. })));
+    assert_eq!(log.read(request).unwrap().next_offset, Offset(1));
+}
+
+#[test]
 fn transactions_keep_their_outcomes_if_a_marker_has_a_flipped_bit_and_is_not_repaired() {
     for script in ["t[C]tA.", "t[A]tC.", "t|[A]tC", "t[C]|tA"] {
         for at in [7, 11, 22, 69] {
