@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import random
 import re
 import statistics
@@ -42,13 +43,14 @@ def check_peak(site: TableSite, before_bytes: int) -> None:
     assert peak_bytes <= min(MEMORY_BYTES, before_bytes + ADDED_BYTES_MAX)
 
 
-def busy_table_threads(pid: int) -> int:
-    """Count the threads that convert records, or wait for a core to do so."""
-    count = 0
+def busy_table_threads(pid: int) -> list[int]:
+    """Return the niceness of each thread that converts records, or waits for a core to do so."""
+    found = []
     for path in Path(f"/proc/{pid}/task").glob("*/stat"):
         with contextlib.suppress(OSError):
-            count += bool(re.search(r"\(table-jobs.*\) R ", path.read_text()))
-    return count
+            if re.search(r"\(table-jobs.*\) R ", path.read_text()):
+                found.append(os.getpriority(os.PRIO_PROCESS, int(path.parent.name)))
+    return found
 
 
 def backfill(table: Table, readers: Readers, count: int) -> None:
@@ -110,16 +112,19 @@ def test_backfill_of_one_table_keeps_several_threads_busy(
         values = (json.dumps(dict.fromkeys(names, it)) for it in range(count))
         table.send({"key": str(at % 1000), "value": it, "partition": partition} for at, it in enumerate(values))
     site.flush()
-    process, counts = site.node(1).process, []
+    process, samples = site.node(1).process, []
     assert process
     table.configure({"iceberg.mode": "schema", "iceberg.upsert": str(is_upsert).lower()})
     with ThreadPoolExecutor(1) as pool:
         committed = pool.submit(table.await_committed, TIMEOUT_S)
         while not wait([committed], 0.01).done:
-            counts.append(busy_table_threads(process.pid))
+            samples.append(busy_table_threads(process.pid))
         committed.result()
+    counts = [len(it) for it in samples]
     busy = statistics.median(it for it in counts if it)
     print(f"busy threads: {sorted(Counter(counts).items())}; peak memory: {site.node(1).memory_bytes() // MIB} MiB")
+    # Producers' requests take precedence over these threads.
+    assert statistics.median(min(it) for it in samples if it) > os.getpriority(os.PRIO_PROCESS, process.pid)
     assert busy >= 4 and site.node(1).memory_bytes() <= memory_bytes // 3
     query = "SELECT count(*) AS n, min(field0) AS first FROM {table}"
     first = count - 1000 if is_upsert else 0
