@@ -105,7 +105,8 @@ impl LogManager {
                 Err(ScanError::Io(source)) => return Err(failed(source)),
                 // Corrupt bytes stand for the offsets up to the next intact batch.
                 Err(ScanError::Batch { position, .. }) => {
-                    let follows = |it: &BatchHeader| file.covers(it) && next <= it.base_offset;
+                    // They had at least one offset, and a lost page may have zeroed the next base offset.
+                    let follows = |it: &BatchHeader| file.covers(it) && next.max(Offset(1)) <= it.base_offset;
                     let found = walker.search_after(position, follows).map_err(failed)?;
                     walker.seek(found.map_or(file.size_bytes, |it| it.position));
                     let end = found.map_or(file.offsets.end, |it| it.header.base_offset);

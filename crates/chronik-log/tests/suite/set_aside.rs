@@ -172,11 +172,15 @@ fn a_batch_of_many_megabytes_is_read() {
 
 /// Sets the offsets from 5 on aside, and fetches them again, except for those that the leader has `lost`.
 fn fetched_again(config: LogConfig, lost: Range<i64>) -> Node {
+    fetched_again_from(5, config, lost)
+}
+
+fn fetched_again_from(from: i64, config: LogConfig, lost: Range<i64>) -> Node {
     let node = Node { config: Arc::new(config), ..written() };
     let log = node.log();
     let batches = all_batches(&log, 1_000);
-    truncate(&node, 5).unwrap();
-    for (_, batch) in (0..).zip(batches).skip(5).filter(|(offset, _)| !lost.contains(offset)) {
+    truncate(&node, from).unwrap();
+    for (_, batch) in (0..).zip(batches).filter(|(offset, _)| from <= *offset && !lost.contains(offset)) {
         log.append_as_follower(now_at(0), batch.into(), LeaderEpoch(0)).unwrap();
     }
     log.set_high_watermark(Offset(40));
@@ -209,6 +213,16 @@ fn the_records_after_a_broken_header_are_compared_too() {
         settle(&node, true);
         assert_eq!(kept_offsets(&node), kept.collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn a_zeroed_base_offset_after_corrupt_bytes_is_no_loss() {
+    let node = fetched_again_from(0, small_segments(), 0..0);
+    let (path, second) = (node.manager.set_aside_files()[0].path(), all_batches(&node.log(), 1_000)[0].len());
+    node.disk.corrupt(&path, 70, 1).unwrap();
+    node.disk.corrupt(&path, second as u64 + 7, 1).unwrap();
+    settle(&node, true);
+    assert_eq!(kept_offsets(&node), [0; 0]);
 }
 
 fn tiered() -> LogConfig {
