@@ -197,10 +197,13 @@ impl Checkers {
     fn is_removed(&self, writes: &[(&Call, &Produce)], call: &Call, write: &Produce) -> bool {
         let (key, offset) = (key_of(write.partition), write.offset.unwrap_or(i64::MIN));
         let others = || writes.iter().filter(|(_, other)| other.first != write.first);
+        // A retry is acknowledged with the offset at which an earlier attempt has stored the record.
+        let attempts = writes.iter().filter(|(_, other)| other.first == write.first);
+        let sent_ms = attempts.fold(call.start_ms, |ms, (attempt, _)| ms.min(attempt.start_ms));
         let is_superseded = self.is_compacted
             && write.key.is_some()
             && others().any(|(later, other)| {
-                other.key == write.key && (call.start_ms <= later.end_ms || later.outcome == Outcome::Unknown)
+                other.key == write.key && (sent_ms <= later.end_ms || later.outcome == Outcome::Unknown)
             });
         let replaced = others().filter(|(later, it)| it.offset == write.offset && call.end_ms < later.end_ms);
         let replaced_ms = replaced.map(|(later, _)| later.end_ms).min().unwrap_or(u64::MAX);
