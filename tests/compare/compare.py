@@ -14,6 +14,8 @@ cases, by group:
               acks window new-replica transactions-far (three distant nodes)
               rack-failure (nine nodes), isolated-leader slow-node (three), all in network namespaces
   operations  start acls (one node), latency-3 produce-100-3 produce-1k-3 transactions catch-up kill-leader (three)
+  omb         omb-1 omb-16 omb-100 omb-highest omb-backlog omb-1000 omb-kill omb-restart (the OpenMessaging
+              Benchmark's workloads on three nodes, with a million records each)
   tables      table-bulk table-latency table-commits (an Iceberg table, beside iceberg-kafka-connect)
   counts      count-record count-record-read count-1k count-1k-read count-14k-read count-access (instructions,
               allocations and system calls per request; with --beside, of two builds)
@@ -50,6 +52,7 @@ import compare_disk
 import compare_docs
 import compare_faults
 import compare_node
+import compare_omb
 import compare_operations
 import compare_pairs
 import compare_tables
@@ -73,6 +76,7 @@ GROUPS = {
     "cluster": list(compare_cluster.CASES),
     "conditions": [*compare_disk.CASES, *compare_zones.CASES, *compare_faults.CASES],
     "operations": ["start", "acls", *compare_operations.CASES],
+    "omb": list(compare_omb.WORKLOADS),
     "tables": list(compare_tables.CASES),
     "counts": compare_counts.CASES,
     "builds": ["builds"],
@@ -101,6 +105,7 @@ SETUPS: list[tuple[list[str], Callable[[Options, dict[str, Path], list[str]], St
     (list(compare_zones.CASES), compare_zones.started),
     (GROUPS["cluster"], lambda options, *_: contextlib.nullcontext(lambda it: compare_cluster.CASES[it](options))),
     (list(compare_operations.CASES), compare_operations.started),
+    (GROUPS["omb"], compare_omb.started),
     (GROUPS["tables"], compare_tables.started),
     (list(SEPARATE), lambda options, programs, _: contextlib.nullcontext(lambda it: SEPARATE[it](options, programs))),
 ]
@@ -157,9 +162,8 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
     """Install and build what the cases need. Return the options, and the programs of the compared systems."""
     others, needs = {}, ["go"]
     has_traffic = bool(TRAFFIC.keys() & arguments.cases)
-    is_compared = has_traffic or {*WORKLOADS, *GROUPS["conditions"], *GROUPS["operations"]}.intersection(
-        arguments.cases
-    )
+    compared = (GROUPS[group] for group in ("traffic", "node", "conditions", "operations", "omb"))
+    is_compared = set().union(*compared).intersection(arguments.cases)
     runs_kafka = is_compared and not (arguments.beside or arguments.chronik_only)
     # Kafka's jars include the Java client.
     if runs_kafka or has_traffic:

@@ -22,6 +22,7 @@ SECTIONS: dict[str, dict[str, Callable[[Results], str]]] = {
         "conditions": partial(compare_report.conditions_table, has_targets=False),
         "level": compare_report.level_or_ahead,
         "cluster": partial(compare_report.cluster_table, has_targets=False),
+        "omb": compare_report.omb_table,
         "tls": compare_report.tls_table,
         "bucket": compare_report.bucket_table,
         "tables": partial(compare_report.tables_table, has_targets=False),

@@ -21,6 +21,7 @@ from compare_tools import (
     System,
     add_sample,
     bare_copy,
+    bare_sendfile,
     touch_page_cache,
 )
 
@@ -65,6 +66,8 @@ WORKLOADS = {
     "consume-8": Workload("consume", 1000, 400, "-clients 8"),
     "fsync": Workload("produce", 1000, 300, "-clients 4 -window 1000 -spread", "-partitions 100 -fsync", 2000),
 }
+# The least that the kernel needs for the bytes of a case.
+FLOORS = {"produce-1k": bare_copy, "consume-1": bare_sendfile}
 TLS_WORKLOADS = {"tls-produce": WORKLOADS["produce-1k"], "tls-consume": WORKLOADS["consume-1"]}
 # The bucket keeps the records of all turns.
 BUCKET_WORKLOADS = {"bucket-produce": replace(WORKLOADS["produce-1k"], megabytes=300)}
@@ -202,8 +205,10 @@ def warm_up_jvm(system: System, turn: Callable[[], Sample], allowance_s: float) 
     system.spare_warm_up_s = max(0, until - time.monotonic())
 
 
-def run_workload(workload: Workload, systems: list[System], options: Options, has_copy: bool = False) -> Samples:
-    """Warm up each system with a load, and then measure them in turn. `has_copy` adds the bare copy."""
+def run_workload(
+    workload: Workload, systems: list[System], options: Options, floor: Callable[[int], Sample] | None = None
+) -> Samples:
+    """Warm up each system with a load, and then measure them in turn, with the `floor` of its cost."""
     turns: dict[str, Callable[[], Sample]] = {}
     with contextlib.ExitStack() as topics:
         for system in systems:
@@ -218,8 +223,8 @@ def run_workload(workload: Workload, systems: list[System], options: Options, ha
                 warm_up_jvm(system, warm_up, options.warm_up_s * options.scale)
             else:
                 warm_up()
-        if has_copy:
-            turns["copy"] = partial(bare_copy, options.scaled(workload.megabytes * MB))
+        if floor:
+            turns["copy"] = partial(floor, options.scaled(workload.megabytes * MB))
         return alternate(turns, options.rounds)
 
 
@@ -237,7 +242,7 @@ def started(options: Options, programs: dict[str, Path], _: list[str]) -> Iterat
             lambda case: (
                 peak_memory(systems)
                 if case == "memory"
-                else run_workload(WORKLOADS[case], systems, options, case == "produce-1k")
+                else run_workload(WORKLOADS[case], systems, options, FLOORS.get(case))
             )
         )
 

@@ -36,6 +36,7 @@ from daemon import Daemon, responds
 
 CONFIGS = {
     **REPLICATED_TRANSACTION_LOG,
+    "offsets.topic.replication.factor": "3",
     # Chronik would otherwise reassign the partitions that the cases place unevenly.
     "cluster.balance.enabled": "false",
 }
@@ -185,7 +186,7 @@ CASES = {
 
 
 @contextlib.contextmanager
-def started(options: Options, programs: dict[str, Path], _: list[str]) -> Iterator[Runner]:
+def clusters(options: Options, programs: dict[str, Path]) -> Iterator[list[Site]]:
     """Run a cluster of each system, with its default broker session. Kafka starts first: that occupies all cores."""
     with contextlib.ExitStack() as stack:
         sites: list[Site] = []
@@ -194,4 +195,11 @@ def started(options: Options, programs: dict[str, Path], _: list[str]) -> Iterat
             system.spare_warm_up_s = SPARE_WARM_UPS * options.warm_up_s * options.scale
             sites.insert(0, Site(system, options, []))
             await_nodes(sites[0])
+        yield sites
+
+
+@contextlib.contextmanager
+def started(options: Options, programs: dict[str, Path], _: list[str]) -> Iterator[Runner]:
+    """Run the clusters for this group's cases."""
+    with clusters(options, programs) as sites:
         yield lambda case: CASES[case](sites)

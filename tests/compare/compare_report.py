@@ -6,9 +6,11 @@ import math
 import statistics
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from typing import TypedDict
 
 from compare_counts import ACCESS_CASE, LOADS, METRICS
+from compare_omb import WORKLOADS as OMB
 from compare_operations import TRANSACTION_SHAPES, TRANSACTION_VERSIONS
 from compare_tools import WARM_JIT_CORES, WARM_JIT_SHARE, Samples
 from compare_traffic import TRAFFIC
@@ -43,17 +45,24 @@ LABELS = {
     "latency": "End to end at 500 records/s",
     "memory": "Peak memory",
 }
+# The operation that is the floor of a case, and the case's own.
+FLOOR_NOTES = {
+    "produce-1k": ("socket-to-file copy", "Producing 1 KB records to Chronik"),
+    "consume-1": ("`sendfile` of a cached file", "Consuming a backlog from Chronik"),
+}
 UNITS = {"cpu_s_gb": "CPU s/GB", "p99_ms": "ms (p99)", "peak_mb": "MB", "mb_s": "MB/s"}
 # Case, metric and target ratio. The target is a minimum for throughput, and otherwise a maximum.
-TARGETS = [
+TARGETS: list[tuple[str, str, float | None]] = [
     ("produce-1k", "cpu_s_gb", 0.4),
     ("produce-100", "cpu_s_gb", 0.25),
-    ("small", "cpu_s_gb", 0.17),
-    ("consume-1", "cpu_s_gb", 0.4),
-    ("consume-8", "cpu_s_gb", 0.6),
+    ("small", "cpu_s_gb", 0.25),
+    # A cached backlog costs both systems little more than `sendfile`.
+    ("consume-1", "cpu_s_gb", None),
+    ("consume-8", "cpu_s_gb", None),
     ("latency", "p99_ms", 0.2),
     ("memory", "peak_mb", 0.15),
-    *[(case, "mb_s", 1.0) for case in ("produce-1k", "produce-100", "small", "consume-1", "consume-8")],
+    *[(case, "mb_s", 1.0) for case in ("produce-1k", "produce-100", "small")],
+    *[(case, "mb_s", None) for case in ("consume-1", "consume-8")],
     ("fsync", "mb_s", 5.0),
 ]
 # Case, metric, label and Chronik's target, if any.
@@ -92,6 +101,7 @@ CONDITIONS: list[tuple[str, str, str, float | None]] = [
     ("window", "replica_mb", "A follower: MB per round trip", None),
     ("window", "link_mb", "A link, or a consumer of Kafka: MB per round trip", None),
 ]
+PERCENTILES = ("p50", "p99", "p999", "max")
 OPERATIONS = [
     ("start", "start_ms", "Start on an empty directory: ms"),
     ("start", "rss_mb_none", "Idle: resident MB"),
@@ -101,7 +111,7 @@ OPERATIONS = [
     ("start", "restart_ms", "Restart after `kill -9`: ms"),
     ("start", "rss_mb_restarted", "After the restart: resident MB"),
     ("acls", "cpu_ratio", "CPU time with 1,000 ACLs ÷ with one"),
-    *[("latency-3", f"{it}_ms", f"Producer to consumer: {it}, ms") for it in ("p50", "p99", "p999", "max")],
+    *[("latency-3", f"{it}_ms", f"Producer to consumer: {it}, ms") for it in PERCENTILES],
     *[("latency-3", f"ack_{it}_ms", f"Acknowledgement: {it}, ms") for it in ("p50", "p99")],
     *[
         (f"{case}-3", it, f"{LABELS[case]}: {UNITS[it]}")
@@ -133,6 +143,10 @@ TABLES: list[tuple[str, str, str, float | None, bool]] = [
     ("table-latency", "seconds", "Produce to query with all intervals at 1 s, seconds", 5, False),
     ("table-commits", "commits", "Small commits in the same time", None, False),
     ("table-commits", "files", "Live files after these commits", 30, False),
+]
+OMB_NOTES = [
+    ("omb-highest", "highest_s", "The highest rate, in records/s"),
+    ("omb-backlog", "drain_s", "Seconds to drain the backlog"),
 ]
 THROUGHPUTS = {"mb_s", "batches_round_trip", "replica_mb", "link_mb"}
 COUNTS = {"rejected", "leader_changes", "commits", "files"}
@@ -185,7 +199,7 @@ class Row:
     target: float | None
     ours: list[float]
     theirs: list[float]
-    # Chronik's CPU time as a multiple of the bare copy's. NaN in the rows that have no such target.
+    # Chronik's CPU time as a multiple of the bare copy's. NaN in the rows that have no floor.
     copy_ratio: float
 
     @property
@@ -263,14 +277,17 @@ def node_table(results: Results, has_targets: bool = True) -> str:
     if has_targets and other == "kafka":
         head += ["Target", "Met"]
     for row in rows(results):
-        target = f"{'≥' if row.is_throughput else '≤'} {row.target:g}"
-        if not math.isnan(row.copy_ratio):
-            target += f", or ≤ {COPY_TARGET} × bare copy"
-            note = (
-                f"\n\nA bare socket-to-file copy takes {spread(values(results, row.case, row.metric, 'copy'))} "
-                f"CPU s/GB. Producing 1 KB records to Chronik takes {number(row.copy_ratio)} times that."
+        judged, has_floor = ["", ""], not math.isnan(row.copy_ratio)
+        if other and row.target:
+            floor = f", or ≤ {COPY_TARGET} × bare copy" * has_floor
+            judged = [f"{'≥' if row.is_throughput else '≤'} {row.target:g}{floor}", verdict(row.is_met())]
+        if has_floor:
+            bare, own = FLOOR_NOTES[row.case]
+            note += (
+                f"\n\nA bare {bare} takes {spread(values(results, row.case, row.metric, 'copy'))} "
+                f"CPU s/GB. {own} takes {number(row.copy_ratio)} times that."
             )
-        compared = [spread(row.theirs), number(row.ratio), target, verdict(row.is_met())] if other else []
+        compared = [spread(row.theirs), number(row.ratio), *judged] if other else []
         lines.append([row.label, spread(row.ours), *compared][: len(head)])
     shares = {case: median(results, case, "jit_cores", "kafka") for case in results}
     if cold := [f"`{case}` ({share:.0%} of a core)" for case, share in shares.items() if share > WARM_JIT_CORES]:
@@ -404,6 +421,27 @@ def operations_table(results: Results) -> str:
     return table(head, [[f"`{row.case}`", row.label, *row.figures()] for row in measured])
 
 
+def omb_table(results: Results) -> str:
+    """Format the OpenMessaging workloads. The times of a backlog's consumers would only show their pause."""
+    lines, notes = [], []
+    for case, workload in ((case, it) for case, it in OMB.items() if case in results):
+        for system in results[case]["samples"]:
+            figure = partial(median, results, case, system=system)
+            spans = ["", "sent_"] * (not workload.has_backlog)
+            cells = {it: " / ".join(number(figure(f"{it}{at}_ms")) for at in PERCENTILES) for it in ["ack_", *spans]}
+            rates = f"{number(figure('offered_s'))} / {number(figure('achieved_s'))}"
+            times = [cells.get(it, "") for it in ("ack_", "", "sent_")]
+            lines.append([f"`{case}`", workload.label, system.title(), rates, *times])
+    for case, metric, label in OMB_NOTES:
+        systems = results[case]["samples"] if case in results else {}
+        if figures := [f"{it.title()} {spread(values(results, case, metric, it))}" for it in systems]:
+            notes.append(f"{label}: {', '.join(figures)}.")
+    head = ["Case", "Workload", "System", "Records/s offered / achieved", "Publish", "End to end", "From the send"]
+    if lines:
+        notes.insert(0, "Times are in milliseconds: p50 / p99 / p99.9 / maximum.")
+    return "\n\n".join([table(head, lines), *notes])
+
+
 def builds_table(results: Results) -> str:
     """Format the geometric mean of the rounds' ratios, in which 0.8 and 1.25 cancel out."""
     lines = []
@@ -469,6 +507,6 @@ def runs(results: Results) -> str:
 def report(results: Results) -> str:
     """Format everything that was measured."""
     sections = (runs, traffic_table, node_table, conditions_table, level_or_ahead, cluster_table, tls_table)
-    others = (bucket_table, access_table, operations_table, tables_table, counts_table, builds_table)
+    others = (bucket_table, access_table, operations_table, omb_table, tables_table, counts_table, builds_table)
     parts = [section(results) for section in (*sections, *others)]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

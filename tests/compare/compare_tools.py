@@ -249,3 +249,27 @@ def bare_copy(byte_count: int) -> Sample:
             sample = rates(chunk_count, CHUNK_BYTES, time.monotonic() - began, time.thread_time() - cpu_before)
             expect("bytes copied", file.tell(), chunk_count * CHUNK_BYTES)
     return sample
+
+
+def bare_sendfile(byte_count: int) -> Sample:
+    """Measure a thread that only sends a cached file to a loopback socket."""
+    chunk, chunk_count = os.urandom(CHUNK_BYTES), max(1, byte_count // CHUNK_BYTES)
+
+    def receive(address: tuple[str, int]) -> int:
+        buffer = bytearray(CHUNK_BYTES)
+        with socket.create_connection(address) as receiver:
+            return sum(iter(lambda: receiver.recv_into(buffer), 0))
+
+    with tempfile.TemporaryFile(buffering=0) as file:
+        for _ in range(chunk_count):
+            file.write(chunk)
+        os.fsync(file.fileno())
+        file.seek(0)
+        with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+            received = pool.submit(receive, listener.getsockname())
+            with listener.accept()[0] as sender:
+                began, cpu_before = time.monotonic(), time.thread_time()
+                sender.sendfile(file)
+                sample = rates(chunk_count, CHUNK_BYTES, time.monotonic() - began, time.thread_time() - cpu_before)
+            expect("bytes sent", received.result(), chunk_count * CHUNK_BYTES)
+    return sample

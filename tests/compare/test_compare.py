@@ -6,8 +6,10 @@ import contextlib
 import json
 import math
 import os
+import signal
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -32,6 +34,7 @@ from compare_report import (
     headline,
     level_or_ahead,
     node_table,
+    omb_table,
     rows,
     rows_of,
     tables_table,
@@ -122,15 +125,21 @@ def test_headline_has_the_range_of_ratios_and_the_slower_failover() -> None:
 
 
 def test_a_row_has_medians_ranges_and_the_ratio_of_medians() -> None:
-    text = node_table(measured("consume-1", "cpu_s_gb", chronik=[9, 1, 2], kafka=[4, 8, 1200]))
+    text = node_table(measured("produce-1k", "cpu_s_gb", chronik=[9, 1, 2], kafka=[4, 8, 1200]))
     assert text.endswith("| 2.00 (1.00–9.00) | 8.00 (4.00–1,200) | 0.250 | ≤ 0.4 | yes |")
+
+
+def test_a_cached_backlog_is_compared_with_sendfile_and_has_no_target() -> None:
+    text = node_table(measured("consume-1", "cpu_s_gb", chronik=[3], kafka=[4], copy=[2]))
+    assert "| 0.750 |  |  |" in text
+    assert "`sendfile` of a cached file takes 2.00 CPU s/GB. Consuming a backlog from Chronik takes 1.50 times" in text
 
 
 @pytest.mark.parametrize(
     ("results", "is_met"),
     [
-        (measured("consume-1", "cpu_s_gb", chronik=[4], kafka=[10]), True),
-        (measured("consume-1", "cpu_s_gb", chronik=[4.001], kafka=[10]), False),
+        (measured("produce-1k", "cpu_s_gb", chronik=[4], kafka=[10]), True),
+        (measured("produce-1k", "cpu_s_gb", chronik=[4.001], kafka=[10]), False),
         (measured("fsync", "mb_s", chronik=[50], kafka=[10]), True),
         (measured("fsync", "mb_s", chronik=[49], kafka=[10]), False),
         (measured("produce-1k", "cpu_s_gb", chronik=[6], kafka=[10], copy=[5]), True),
@@ -311,6 +320,8 @@ def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tm
     operations = rows_of(results, ((*it, None) for it in OPERATIONS))
     assert [(len(row.ours), len(row.theirs)) for row in operations] == [(1, 1)] * len(OPERATIONS)
     assert "| produce, replicated |" in done.stdout
+    assert [done.stdout.count(f"| `{case}` |") for case in GROUPS["omb"]] == [2] * len(GROUPS["omb"])
+    assert "not measured" not in omb_table(results)
     # Each partition starts with one record.
     assert results["consume-8"]["samples"]["chronik"]["records"] == [8 * (800 + 6)]
     assert [name for name, cost in unit_costs(results).items() if math.isnan(cost)] == ["table"]
@@ -365,3 +376,17 @@ def test_a_load_fails_on_rejected_or_unexpected_records(binary: Path) -> None:
             system.load("consume", topic, "-size 11")
         with pytest.raises(RuntimeError, match="MESSAGE_TOO_LARGE"):
             system.load("produce", topic, "-size 2000000 -records 1")
+
+
+def test_a_stall_of_the_sender_counts_for_every_record_that_was_due(binary: Path) -> None:
+    with running("chronik", binary, Options(binary, go_suite(), 1, 1, 0)) as system, system.topic("") as topic:
+        command = system.command("latency", topic, "-rate 200 -seconds 6 -until-eof")
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as load:
+            assert load.stdout
+            load.stdout.readline()
+            load.send_signal(signal.SIGSTOP)
+            time.sleep(2)
+            load.send_signal(signal.SIGCONT)
+            result = json.loads(load.stdout.readline())
+    # The 200 records of the stall's first second were sent at least a second late.
+    assert (result["records"], result["p99_ms"] >= 1000, result["ack_p99_ms"] >= 1000) == (1200, True, True)

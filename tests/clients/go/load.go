@@ -2,12 +2,11 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
+	"maps"
 	"math/rand"
 	"net"
 	"os"
@@ -29,33 +28,40 @@ const loadTimeout = 5 * time.Minute
 type load struct {
 	address, topic, host                        string
 	partitions, replicas, size, clients, window int
-	rate, batchBytes, transactionVersion        int
+	batchBytes, transactionVersion              int
 	records                                     int64
 	seconds                                     float64
-	fsync, spread, untilEOF                     bool
+	fsync, spread                               bool
 	value                                       []byte
 	pause                                       time.Duration
 	replayOptions
+	latencyOptions
 }
 
 // loadResult is printed as JSON.
 type loadResult struct {
-	Records int64   `json:"records"`
-	Seconds float64 `json:"seconds"`
-	P50     float64 `json:"p50_ms,omitempty"`
-	P99     float64 `json:"p99_ms,omitempty"`
-	P999    float64 `json:"p999_ms,omitempty"`
-	Max     float64 `json:"max_ms,omitempty"`
-	AckP50  float64 `json:"ack_p50_ms,omitempty"`
-	AckP99  float64 `json:"ack_p99_ms,omitempty"`
+	Records int64
+	Seconds float64
+	Figures map[string]float64
+}
+
+func (r loadResult) MarshalJSON() ([]byte, error) {
+	all := map[string]float64{"records": float64(r.Records), "seconds": r.Seconds}
+	maps.Copy(all, r.Figures)
+	return json.Marshal(all)
 }
 
 func latencyResult(milliseconds []float64, began time.Time) loadResult {
+	result := loadResult{int64(len(milliseconds)), time.Since(began).Seconds(), map[string]float64{}}
+	result.addPercentiles("", milliseconds)
+	return result
+}
+
+func (r loadResult) addPercentiles(prefix string, milliseconds []float64) {
 	slices.Sort(milliseconds)
-	count := int64(len(milliseconds))
-	return loadResult{
-		Records: count, Seconds: time.Since(began).Seconds(), P50: milliseconds[count/2],
-		P99: milliseconds[count*99/100], P999: milliseconds[count*999/1000], Max: milliseconds[count-1],
+	count := len(milliseconds)
+	for name, rank := range map[string]int{"p50": count / 2, "p99": count * 99 / 100, "p999": count * 999 / 1000, "max": count - 1} {
+		r.Figures[prefix+name+"_ms"] = milliseconds[rank]
 	}
 }
 
@@ -78,23 +84,22 @@ func runLoad(arguments []string) error {
 	flags.IntVar(&l.replicas, "replicas", 1, "create: replication factor")
 	flags.BoolVar(&l.fsync, "fsync", false, "create: set flush.messages=1")
 	flags.IntVar(&l.size, "size", 1000, "bytes per record value")
-	flags.IntVar(&l.clients, "clients", 1, "produce, consume, transact: number of clients; each consumer reads the whole topic")
-	flags.Int64Var(&l.records, "records", 100_000, "produce: maximum number of records over all clients")
+	flags.IntVar(&l.clients, "clients", 1, "produce, consume, latency, transact: number of clients; in consume, each reads the whole topic")
+	flags.Int64Var(&l.records, "records", 100_000, "produce, and latency without a rate: maximum number of records over all clients")
 	flags.Float64Var(&l.seconds, "seconds", 60, "produce, latency and transactions: stop sending after this time")
 	flags.IntVar(&l.window, "window", 0, "produce: unacknowledged records per client, without linger (0: defaults)")
 	flags.BoolVar(&l.spread, "spread", false, "produce, latency: send each record to the next partition")
-	flags.IntVar(&l.rate, "rate", 500, "latency: records per second")
-	flags.BoolVar(&l.untilEOF, "until-eof", false, "latency: print an empty line when ready, and stop at the end of standard input")
 	flags.IntVar(&l.batchBytes, "batch-bytes", 0, "produce: maximum size of a batch (0: default)")
 	flags.StringVar(&l.host, "host", "", "connect to this host instead of the advertised ones, without TLS")
 	flags.IntVar(&l.transactionVersion, "transaction-version", 2, "transactions: 1, or 2 for KIP-890")
 	flags.DurationVar(&l.pause, "pause", 0, "transaction-latency: wait this long before each transaction")
 	l.replayOptions.register(flags)
+	l.latencyOptions.register(flags)
 	if err := flags.Parse(arguments[3:]); err != nil {
 		return err
 	}
-	if min(l.size, l.clients, l.rate, l.perRequest) < 1 {
-		return errors.New("-size, -clients, -rate and -per-request must be positive")
+	if min(l.size, l.clients, l.perRequest) < 1 || l.rate < 0 {
+		return errors.New("-size, -clients and -per-request must be positive, and -rate must not be negative")
 	}
 	if l.transactionVersion != 1 && l.transactionVersion != 2 {
 		return errors.New("-transaction-version must be 1 or 2")
@@ -278,80 +283,4 @@ func (l *load) consume(ctx context.Context, admin *kadm.Client) (loadResult, err
 		}
 		return count, err
 	})
-}
-
-// latency measures the time from Produce until the acknowledgement, and until a consumer has the record. Records are
-// sent on a schedule, without waiting for earlier ones, so a stall counts for every record that it delays.
-func (l *load) latency(ctx context.Context, admin *kadm.Client) (loadResult, error) {
-	producer, err := l.connect(kgo.ProducerLinger(0))
-	if err != nil {
-		return loadResult{}, err
-	}
-	defer producer.Close()
-	consumer, err := l.connect(kgo.ConsumeTopics(l.topic))
-	if err != nil {
-		return loadResult{}, err
-	}
-	defer consumer.Close()
-	// Both clients connect and reach the end of the topic before the measurement.
-	if err := producer.ProduceSync(ctx, &kgo.Record{Value: l.value}).FirstErr(); err != nil {
-		return loadResult{}, err
-	}
-	unread, err := l.stored(ctx, admin)
-	for unread > 0 && err == nil {
-		fetches := consumer.PollFetches(ctx)
-		unread, err = unread-int64(fetches.NumRecords()), fetches.Err()
-	}
-	if err != nil {
-		return loadResult{}, err
-	}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	var count atomic.Int64
-	count.Store(max(1, int64(l.seconds*float64(l.rate))))
-	var isOver atomic.Bool
-	if l.untilEOF {
-		fmt.Println()
-		go func() {
-			_, _ = io.Copy(io.Discard, os.Stdin)
-			isOver.Store(true)
-		}()
-	}
-	milliseconds, acks := make([]float64, 0, count.Load()), make([]float64, count.Load())
-	began := time.Now()
-	go func() {
-		for index := int64(0); index < count.Load(); index++ {
-			time.Sleep(time.Duration(index)*time.Second/time.Duration(l.rate) - time.Since(began))
-			if isOver.Load() {
-				count.Store(index + 1)
-			}
-			sentAt := time.Since(began)
-			key := binary.BigEndian.AppendUint64(nil, uint64(sentAt))
-			producer.Produce(ctx, &kgo.Record{Key: key, Value: l.value}, func(_ *kgo.Record, err error) {
-				acks[index] = (time.Since(began) - sentAt).Seconds() * 1000
-				if err != nil {
-					fail(err)
-				}
-			})
-		}
-	}()
-	for len(milliseconds) < int(count.Load()) {
-		fetches := consumer.PollFetches(ctx)
-		now := time.Since(began)
-		if err := fetches.Err(); err != nil {
-			return loadResult{}, errors.Join(err, context.Cause(ctx))
-		}
-		for record := range fetches.RecordsAll() {
-			if len(record.Key) != 8 || len(milliseconds) == int(count.Load()) {
-				return loadResult{}, fmt.Errorf("partition %d: unexpected record at offset %d", record.Partition, record.Offset)
-			}
-			milliseconds = append(milliseconds, (now-time.Duration(binary.BigEndian.Uint64(record.Key))).Seconds()*1000)
-		}
-	}
-	if err := errors.Join(producer.Flush(ctx), context.Cause(ctx)); err != nil {
-		return loadResult{}, err
-	}
-	result, acknowledged := latencyResult(milliseconds, began), latencyResult(acks[:count.Load()], began)
-	result.AckP50, result.AckP99 = acknowledged.P50, acknowledged.P99
-	return result, nil
 }
