@@ -53,6 +53,7 @@ SETTINGS = {
     "CHRONIK_LOG_SEGMENT_BYTES": str(4 << 20),
     # The scrubber reads all data repeatedly during the faults.
     "CHRONIK_LOG_SCRUB_INTERVAL_MS": "1000",
+    "CHRONIK_LOG_SCRUB_MAX_BYTES_PER_SECOND": "16777216",
     # The default is the number of cores, with which a small machine overlaps few requests.
     "CHRONIK_NUM_NETWORK_THREADS": "16",
 }

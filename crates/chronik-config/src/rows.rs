@@ -779,9 +779,10 @@ settings! {
         /// How often all stored data is verified against its checksums, in milliseconds; the first scrub begins at
         /// startup. Corrupt data is repaired from another replica.
         "log.scrub.interval.ms" log_scrub_interval_ms: u64 = "86400000" in 1..=LONG;
-        /// The maximum read rate of the scrub, in bytes per second. The scrub uses an eighth of it for five minutes after
-        /// startup, and while fetches read segment files.
-        "log.scrub.max.bytes.per.second" log_scrub_max_bytes_per_second: f64 = "16777216" in 1..=LONG;
+        /// The maximum read rate of the scrub, in bytes per second. The scrub slows down for five minutes after startup,
+        /// and, as far as `log.scrub.interval.ms` allows, while fetches read segment files.
+        "log.scrub.max.bytes.per.second" log_scrub_max_bytes_per_second: Option<f64> = "" in 1..=LONG,
+            shown "16 MiB/s, raised to what `log.scrub.interval.ms` needs, up to 256 MiB/s";
         /// The number of threads that recover partitions at startup. The default is raised to four per core, up to 32,
         /// as far as `memory.bytes` allows.
         "num.recovery.threads.per.data.dir" num_recovery_threads_per_data_dir: usize = "2" in 1..=1024 => AfterRestart;

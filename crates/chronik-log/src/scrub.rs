@@ -6,7 +6,7 @@
 //! Readers do not get the batch meanwhile. If it stays corrupt, the log [treats it as lost](Log::distrust). The scrubber
 //! also has each log [verify its files](Log::verify_files).
 
-mod yielding;
+mod pace;
 
 use std::io;
 use std::ops::Range;
@@ -26,7 +26,7 @@ use crate::scan::{BatchWalker, FAILED_READS_MIN, ScanError};
 use crate::stats::add;
 use crate::throttle::Throttle;
 use crate::{Log, LogManager};
-use yielding::Yielding;
+use pace::Pace;
 
 /// The number of bytes read per step.
 const STEP_BYTES: u64 = 512 * 1024;
@@ -52,9 +52,9 @@ const REPAIR_MS_MAX: u64 = 10_000;
 /// The settings of a [`Scrubber`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ScrubberOptions {
-    /// `log.scrub.max.bytes.per.second`: the maximum read rate.
-    pub max_bytes_per_second: f64,
-    /// `log.scrub.interval.ms`: the time from the end of one pass over all logs to the start of the next.
+    /// `log.scrub.max.bytes.per.second`: the maximum read rate. Without one, the rate follows the size of the logs.
+    pub max_bytes_per_second: Option<f64>,
+    /// `log.scrub.interval.ms`: the time between the starts of two passes over all logs.
     pub interval_ms: u64,
 }
 
@@ -150,9 +150,8 @@ pub struct ScrubStep {
 /// Verifies the logs of a manager, one at a time.
 pub struct Scrubber {
     manager: Arc<LogManager>,
-    options: ScrubberOptions,
     throttle: Throttle,
-    yielding: Yielding,
+    pace: Pace,
     /// The earliest time at which the throttle allows another read, even if the scrubber is woken before.
     throttled_until: MonotonicMs,
     /// The position of the regular pass in its current log.
@@ -222,9 +221,8 @@ impl Scrubber {
     pub fn new(manager: Arc<LogManager>, options: ScrubberOptions) -> Self {
         Self {
             manager,
-            options,
             throttle: Throttle::default(),
-            yielding: Yielding::default(),
+            pace: Pace::new(options),
             throttled_until: MonotonicMs(0),
             pass: None,
             last: None,
@@ -268,13 +266,17 @@ impl Scrubber {
             &counters.damaged_batch_count,
             u64::from(damage.as_ref().is_some_and(|damage| damage.attempt == 0)),
         );
-        let share = if self.was_recheck {
-            1.0
+        let rate = if self.was_recheck || !self.is_pass_in_progress() {
+            self.pace.recheck_rate()
         } else {
-            self.yielding.share(now, self.manager.stats().read_from_file_count)
+            let left_bytes = || {
+                let logs = self.manager.logs();
+                let later = logs.iter().filter(|log| self.last.as_ref() < Some(log.topic_partition()));
+                later.map(|log| log.size_bytes()).chain(self.pass.as_ref().map(|scan| scan.left_bytes)).sum()
+            };
+            self.pace.pass_rate(now, self.manager.stats().read_from_file_count, left_bytes)
         };
-        self.throttled_until =
-            self.throttle.spend(now, read_bytes, share * self.options.max_bytes_per_second);
+        self.throttled_until = self.throttle.spend(now, read_bytes, rate);
         ScrubStep { next: self.throttled_until.max(self.next_due()), corruption: damage }
     }
 
@@ -332,16 +334,18 @@ impl Scrubber {
             if now < self.next_pass {
                 return (0, None);
             }
-            self.yielding.begin_pass(now, self.options.interval_ms);
+            self.next_pass = self.pace.begin_pass(now);
         }
         let scan = self.pass.take().or_else(|| {
             let log = self.manager.log_after(self.last.as_ref())?;
             log.verify_files(time, Offset::ZERO);
-            Some(RangeScan::new(log, 0, None, u64::MAX))
+            // Later appends are left to the next pass, because a log may grow faster than it is read.
+            let size_bytes = log.size_bytes();
+            Some(RangeScan::new(log, 0, None, size_bytes))
         });
         let Some(mut scan) = scan else {
             self.last = None;
-            self.next_pass = now.plus_ms(self.options.interval_ms);
+            self.pace.end_pass();
             return (0, None);
         };
         self.last = Some(scan.log.topic_partition().clone());

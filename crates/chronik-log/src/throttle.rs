@@ -29,7 +29,7 @@ impl Throttle {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the rate does not need full precision")]
-fn as_f64(value: u64) -> f64 {
+pub(crate) fn as_f64(value: u64) -> f64 {
     value as f64
 }
 

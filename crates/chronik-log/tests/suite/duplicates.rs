@@ -91,7 +91,8 @@ fn duplicates_are_in_the_log() {
                         let deleted = rng.one_in(4).then(|| log.delete_records(Offset(start)).unwrap());
                         trace.push(format!("begins at {deleted:?}"));
                     }
-                    let options = ScrubberOptions { max_bytes_per_second: f64::MAX, interval_ms: 1 << 40 };
+                    let options =
+                        ScrubberOptions { max_bytes_per_second: Some(f64::MAX), interval_ms: 1 << 40 };
                     let mut scrubber = Scrubber::new(node.manager.clone(), options);
                     for _ in 0..60 {
                         let damage = scrubber.step(now_at(now_ms)).corruption;

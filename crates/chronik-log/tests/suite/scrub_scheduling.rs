@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::*;
+use chronik_config::DEFAULTS;
 use chronik_disk::{Disk, SimDisk};
 use chronik_log::{LogConfig, ManagerOptions, Scrubber, ScrubberOptions};
 use chronik_types::Offset;
@@ -94,7 +95,7 @@ fn reads_for_reports_count_toward_the_rate_limit() {
     let woken = Arc::new(AtomicBool::new(false));
     let wakes = Arc::clone(&woken);
     node.manager.set_scrub_waker(Box::new(move || wakes.store(true, Ordering::SeqCst)));
-    let options = ScrubberOptions { max_bytes_per_second: 16_777_216.0, interval_ms: 1 << 40 };
+    let options = ScrubberOptions { max_bytes_per_second: Some(16_777_216.0), interval_ms: 1 << 40 };
     let mut scrubber = Scrubber::new(node.manager.clone(), options);
     let mut next = 0;
     for now_ms in 0..10_000_u64 {
@@ -114,7 +115,7 @@ fn the_pass_yields_after_startup_and_to_fetches_until_it_is_overdue() {
     let node = corrupt_node();
     node.disk.revert_corruption();
     // A step reads six batches.
-    let options = ScrubberOptions { max_bytes_per_second: 600_000.0, interval_ms: 1_000_000 };
+    let options = ScrubberOptions { max_bytes_per_second: Some(600_000.0), interval_ms: 1_000_000 };
     let mut scrubber = Scrubber::new(node.manager.clone(), options);
     let steps = [(0, false), (290, false), (300, false), (310, true), (320, false), (1_000, true)];
     let pauses = steps.map(|(second, has_fetch)| {
@@ -124,4 +125,53 @@ fn the_pass_yields_after_startup_and_to_fetches_until_it_is_overdue() {
         scrubber.step(now_at(second * 1_000)).next.0 / 1_000 - second
     });
     assert_eq!(pauses, [8, 8, 1, 8, 1, 1]);
+}
+
+/// Steps a scrubber from `from_ms` to `to_ms`, and calls `before` first each time. Returns the bytes that it has read.
+fn scrub(node: &Node, scrubber: &mut Scrubber, (from_ms, to_ms): (u64, u64), before: impl Fn()) -> u64 {
+    let (mut now_ms, scrubbed_bytes) = (from_ms, node.manager.stats().scrubbed_bytes);
+    while now_ms < to_ms {
+        before();
+        now_ms = scrubber.step(now_at(now_ms)).next.0.max(now_ms + 1);
+    }
+    node.manager.stats().scrubbed_bytes - scrubbed_bytes
+}
+
+/// 40 MB in a second are as much as 3.5 TB in a day.
+#[test]
+fn by_default_each_interval_has_a_whole_pass_despite_constant_fetches() {
+    let node = corrupt_node();
+    node.disk.revert_corruption();
+    for log in node.logs("wide", 4) {
+        (0..50).for_each(|_| _ = append(&log, batch(BASE_MS, &[&vec![7; 100_000]])).unwrap());
+        log.set_high_watermark(log.log_end_offset());
+    }
+    let size_bytes: u64 = node.manager.logs().iter().map(|log| log.size_bytes()).sum();
+    let options = ScrubberOptions { interval_ms: 1_000, ..ScrubberOptions::from(&*DEFAULTS) };
+    let mut scrubber = Scrubber::new(node.manager.clone(), options);
+    // The first pass is slowed by the startup. Two steps that read nothing end it.
+    scrubber.step(now_at(0));
+    let mut second = 400;
+    while node.manager.stats().scrubbed_bytes < size_bytes {
+        scrubber.step(now_at(second * 1_000));
+        second += 1;
+    }
+    (second..second + 2).for_each(|second| _ = scrubber.step(now_at(second * 1_000)));
+    let passes = [900_000, 901_000, 902_000].map(|start_ms| {
+        scrub(&node, &mut scrubber, (start_ms, start_ms + 1_000), || drop(read_from(&node.log(), 0, 1)))
+    });
+    assert_eq!(passes, [size_bytes; 3]);
+}
+
+#[test]
+fn a_log_that_grows_faster_than_the_scrub_does_not_hold_up_the_pass() {
+    let node = corrupt_node();
+    let busy = node.logs("busy", 1).remove(0);
+    let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
+    let is_found = (0..10).any(|now_ms| {
+        (0..2).for_each(|_| _ = append(&busy, batch(BASE_MS, &[&vec![7; 600_000]])).unwrap());
+        busy.set_high_watermark(busy.log_end_offset());
+        scrubber.step(now_at(now_ms)).corruption.is_some()
+    });
+    assert!(is_found, "the pass has not reached the next log");
 }

@@ -473,7 +473,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
             auto_create_topics_enable: false,
             replica_lag_time_max_ms: plan.replica_lag_ms,
             replica_fetch_wait_max_ms: plan.replica_wait_ms,
-            log_scrub_max_bytes_per_second: f64::MAX,
+            log_scrub_max_bytes_per_second: Some(f64::MAX),
             log_scrub_interval_ms: plan.scrub_ms,
             // Small, so that a lagging follower needs several fetches.
             replica_fetch_max_bytes: 16 << 10,

@@ -5,7 +5,7 @@ use chronik_log::{Corruption, Scrubber, ScrubberOptions};
 use super::now_at;
 
 pub(crate) fn scrubbing() -> ScrubberOptions {
-    ScrubberOptions { max_bytes_per_second: f64::MAX, interval_ms: 1_000 }
+    ScrubberOptions { max_bytes_per_second: Some(f64::MAX), interval_ms: 1_000 }
 }
 
 /// Runs one scrubber pass and returns the corruption that it found.
