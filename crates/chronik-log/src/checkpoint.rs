@@ -236,7 +236,7 @@ fn put_segment(out: &mut Vec<u8>, segment: &Segment) {
     put_i64(out, segment.created_ms);
     put_i64(out, segment.last_append_ms);
     put_u64(out, segment.bytes_since_index);
-    // Count only the entries in the index files. Recovery does not need the unwritten ones.
+    // Count only the entries in the index files. `bytes_since_index` shows whether there are others.
     put_u32(out, segment.offset_index.on_disk_count());
     put_u32(out, segment.time_index.on_disk_count());
     let last = segment.offset_index.last_on_disk();

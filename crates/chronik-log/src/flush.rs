@@ -24,6 +24,7 @@ use crate::error::is_out_of_files;
 use crate::index::{IndexEntry, encode_all};
 use crate::log::{Log, Writer, replace_unsynced};
 use crate::producer_state::ProducerState;
+use crate::segment::Segment;
 use crate::stats::add;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
@@ -194,6 +195,13 @@ impl Log {
     /// Writes a segment's pending index entries, creating the files if needed. The transaction index is created only
     /// with its first entry. The caller holds the writer lock.
     pub(crate) fn write_indexes(&self, base_offset: i64) -> Result<(), LogError> {
+        let incomplete = self.view.lock().segments.last().filter(|active| active.lacks_entries).cloned();
+        if let Some(mut segment) = incomplete {
+            self.restore_entries(&mut segment);
+            if let Some(active) = self.view.lock().segments.last_mut() {
+                *active = segment;
+            }
+        }
         let (offsets, times, aborts) = {
             let view = self.view.lock();
             let Some(segment) = view.segments.iter().rev().find(|s| s.base_offset == base_offset) else {
@@ -221,6 +229,12 @@ impl Log {
             segment.txn_index.mark_written(aborts.1);
         }
         Ok(())
+    }
+
+    /// Restores the index entries that a crash has dropped from a copy of the active segment.
+    pub(crate) fn restore_entries(&self, segment: &mut Segment) {
+        let path = self.file_path(segment.base_offset, names::LOG);
+        segment.restore_entries(|| self.dir.open(&path, OpenMode::Read), self.config().index_interval_bytes);
     }
 
     fn write_index(

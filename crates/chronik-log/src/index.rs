@@ -5,11 +5,11 @@
 //! - A `.timeindex` entry has 12 bytes: the largest timestamp so far, and the last offset of the batch that contains
 //!   it.
 //!
-//! An entry is added about every `index.interval.bytes`. New entries stay in memory until the next checkpoint or until
-//! the segment is rolled. Written entries are searched on disk, so the indexes of an inactive segment use no memory,
-//! however large it is.
+//! An entry is added about every `index.interval.bytes`. New entries stay in memory [for a while](unwritten). Written
+//! entries are searched on disk, so the indexes of an inactive segment use no memory, however large it is.
 
 mod search;
+mod unwritten;
 
 use std::io;
 
@@ -148,6 +148,11 @@ impl<E: IndexEntry> Index<E> {
     /// An index whose entries are not in its file yet.
     pub(crate) fn of_unwritten(tail: Vec<E>) -> Self {
         Self { tail, ..Self::default() }
+    }
+
+    /// The same index without its unwritten entries.
+    fn written(&self) -> Self {
+        Self { tail: Vec::new(), ..self.clone() }
     }
 
     pub(crate) fn last(&self) -> Option<E> {

@@ -207,8 +207,8 @@ impl Log {
         None
     }
 
-    /// Passes this log's state to `add`, after writing its pending index entries so that a restart finds them. Returns
-    /// false if the log does not belong in a checkpoint.
+    /// Passes this log's state to `add`, after writing the index entries that are due. Returns false if the log does not
+    /// belong in a checkpoint.
     fn add_to_checkpoint(&self, add: impl FnOnce(&mut Writer, &View)) -> Result<bool, LogError> {
         let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();
@@ -221,7 +221,7 @@ impl Log {
             let view = self.view.lock();
             view.segments
                 .last()
-                .filter(|segment| segment.has_unwritten_entries())
+                .filter(|segment| segment.are_entries_due())
                 .map(|segment| segment.base_offset)
         };
         if let Some(base_offset) = unwritten
@@ -231,7 +231,7 @@ impl Log {
                 // Recovery from this checkpoint would not find these aborted transactions.
                 return Err(error);
             }
-            // The entries stay in memory and are written later. Without them, reads after a restart only scan further.
+            // The entries stay in memory and are written later.
             tracing::warn!(partition = %self.partition, %error, "cannot write the indexes");
         }
         add(&mut writer, &self.view.lock());

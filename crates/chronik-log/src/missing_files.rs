@@ -31,7 +31,7 @@ use crate::index::{Index, IndexEntry, encode_all};
 use crate::log::Writer;
 use crate::recovery::{read_marker, rebuild_producers};
 use crate::scan::{BatchWalker, FAILED_READS_MIN, ScanError};
-use crate::segment::{BatchSummary, Segment};
+use crate::segment::Segment;
 use crate::{AbortedTransaction, Log, LogError, names, partition_metadata};
 
 /// The offset of a report to the scrubber that asks for [`Log::verify_files`].
@@ -468,13 +468,7 @@ impl Log {
                         found.txn_index.push(aborted);
                     }
                 }
-                let summary = BatchSummary {
-                    base_offset: batch.header.base_offset.get(),
-                    last_offset: batch.last_offset(),
-                    max_timestamp: batch.header.max_timestamp.get(),
-                    size_bytes: batch.header.size_bytes as u64,
-                };
-                found.add(summary, self.config().index_interval_bytes);
+                found.add(batch.summary(), self.config().index_interval_bytes);
             }
             Ok(())
         };

@@ -5,6 +5,8 @@ use std::io;
 use chronik_disk::DiskFile;
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchHeader, CRC_COVERS_FROM};
 
+use crate::segment::BatchSummary;
+
 /// The read size for scanning whole batches.
 const SCAN_BUFFER_BYTES: usize = 256 * 1024;
 /// The read size for scanning headers, which is the usual distance between two index entries.
@@ -38,6 +40,15 @@ impl FoundBatch {
 
     pub(crate) fn last_offset(&self) -> i64 {
         self.header.last_offset().map_or(i64::MAX, chronik_types::Offset::get)
+    }
+
+    pub(crate) fn summary(&self) -> BatchSummary {
+        BatchSummary {
+            base_offset: self.header.base_offset.get(),
+            last_offset: self.last_offset(),
+            max_timestamp: self.header.max_timestamp.get(),
+            size_bytes: self.header.size_bytes as u64,
+        }
     }
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct Segment {
     pub(crate) bytes_since_index: u64,
     pub(crate) offset_index: Index<OffsetEntry>,
     pub(crate) time_index: Index<TimeEntry>,
+    /// Whether a crash has dropped unwritten entries of these two, which are not [restored](Self::restore_entries) yet.
+    pub(crate) lacks_entries: bool,
     /// The aborted transactions whose markers it holds.
     pub(crate) txn_index: Index<AbortedTransaction>,
 }
@@ -75,6 +77,7 @@ impl Segment {
             bytes_since_index: 0,
             offset_index: Index::default(),
             time_index: Index::default(),
+            lacks_entries: false,
             txn_index: Index::default(),
         }
     }
@@ -162,7 +165,8 @@ impl Segment {
 
     /// Whether an index has entries that are not in its file.
     pub(crate) fn has_unwritten_entries(&self) -> bool {
-        !self.offset_index.unwritten().is_empty()
+        self.lacks_entries
+            || !self.offset_index.unwritten().is_empty()
             || !self.time_index.unwritten().is_empty()
             || !self.txn_index.unwritten().is_empty()
     }

@@ -329,6 +329,8 @@ impl Log {
     ) -> Result<(), LogError> {
         let base_offset = segment.base_offset;
         let path = self.file_path(base_offset, names::LOG);
+        // Afterwards, a checkpoint would not show that entries are missing.
+        self.restore_entries(segment);
         if end_bytes < segment.size_bytes {
             file.truncate(end_bytes).map_err(|source| self.dir.change_failed("truncate", &path, source))?;
             // Sync, so that a power loss cannot bring back truncated batches after or between new ones.

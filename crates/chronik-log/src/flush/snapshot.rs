@@ -91,19 +91,21 @@ impl Log {
         Ok(())
     }
 
+    /// Writes the index entries, and captures a snapshot if one is needed.
     fn prepare_snapshot(&self) -> Result<Option<PendingSnapshot>, LogError> {
         let writer = self.writer.lock();
         self.check_usable()?;
-        if !self.sync_demand(&writer).is_some_and(|demand| demand.needs_snapshot) {
-            return Ok(None);
-        }
+        let needs_snapshot = self.sync_demand(&writer).is_some_and(|demand| demand.needs_snapshot);
         let view = self.view.lock();
-        let Some(active) = view.segments.last() else { return Ok(None) };
+        let Some(active) = view.segments.last().filter(|it| needs_snapshot || it.has_unwritten_entries())
+        else {
+            return Ok(None);
+        };
         let point = ResumePoint { offset: active.next_offset, position: active.size_bytes };
         let (base_offset, truncation_count) = (active.base_offset, view.truncation_count);
         drop(view);
         self.write_indexes(base_offset)?;
-        Ok(Some(PendingSnapshot {
+        Ok(needs_snapshot.then(|| PendingSnapshot {
             point,
             base_offset,
             truncation_count,

@@ -9,7 +9,7 @@ use super::{Offsets, Recovery};
 use crate::flush::SyncTarget;
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, encode_all, read_entry};
 use crate::scan::{BatchWalker, ScanError};
-use crate::segment::{BatchSummary, Segment};
+use crate::segment::Segment;
 use crate::{LogError, names};
 
 impl Recovery<'_> {
@@ -47,13 +47,7 @@ impl Recovery<'_> {
             let file = self.dir.open(&path, OpenMode::Read)?;
             let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes);
             while let Some(found) = walker.next_header()? {
-                let facts = BatchSummary {
-                    base_offset: found.header.base_offset.get(),
-                    last_offset: found.last_offset(),
-                    max_timestamp: found.header.max_timestamp.get(),
-                    size_bytes: found.header.size_bytes as u64,
-                };
-                fresh.add(facts, self.config.index_interval_bytes);
+                fresh.add(found.summary(), self.config.index_interval_bytes);
             }
             Ok(fresh)
         };
@@ -71,6 +65,8 @@ impl Recovery<'_> {
     }
 
     pub(super) fn write_closed_indexes(&mut self, segment: &mut Segment) -> Result<(), LogError> {
+        let path = self.dir.file_path(&self.partition, segment.base_offset, names::LOG);
+        segment.restore_entries(|| self.dir.open(&path, OpenMode::Read), self.config.index_interval_bytes);
         self.append_index(segment.base_offset, names::INDEX, &mut segment.offset_index)?;
         self.append_index(segment.base_offset, names::TIME_INDEX, &mut segment.time_index)?;
         if segment.txn_index.unwritten().is_empty() {

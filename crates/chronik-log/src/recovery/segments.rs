@@ -11,7 +11,7 @@ use super::{LastWriter, Recovery};
 use crate::journal::JournalEntryKind;
 use crate::marker::marker_of;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
-use crate::segment::{BatchSummary, Segment};
+use crate::segment::Segment;
 use crate::{LogError, names};
 
 /// The maximum number of scans to get the same first invalid batch twice in a row.
@@ -86,6 +86,8 @@ impl Recovery<'_> {
         }
         if !self.indexes_are_complete(&segment)? {
             self.rebuild_indexes(&mut segment)?;
+        } else if is_last_known {
+            segment.detect_dropped_entries();
         }
         let known_count = segment.txn_index.on_disk_count();
         let end_offset = next_base.filter(|_| is_closed).unwrap_or(segment.next_offset);
@@ -99,6 +101,10 @@ impl Recovery<'_> {
                 );
             }
             self.scan(&mut segment, len, next_base, base_offset)?;
+        } else if next_base.is_some() && is_last_known {
+            // The checkpoint does not list the entries that the roll has written.
+            segment.add_time_entry();
+            self.write_closed_indexes(&mut segment)?;
         }
         Ok(segment)
     }
@@ -355,14 +361,8 @@ impl Recovery<'_> {
             // The transaction's first offset is not known yet.
             self.unindexed_aborts.insert(segment.base_offset);
         }
-        let facts = BatchSummary {
-            base_offset,
-            last_offset,
-            max_timestamp: header.max_timestamp.get(),
-            size_bytes: header.size_bytes as u64,
-        };
         let earlier_ms = if 0 < segment.size_bytes { segment.last_append_ms } else { 0 };
-        segment.add(facts, self.config.index_interval_bytes);
+        segment.add(found.summary(), self.config.index_interval_bytes);
         // The time of the append is unknown. The largest timestamp is the best estimate, unless it precedes an earlier append.
         let now_ms = self.now.wall.get();
         segment.last_append_ms = if segment.max_timestamp < 0 {

@@ -27,6 +27,7 @@ mod full_disk;
 mod full_disk_checkpoints;
 mod full_disk_replica;
 mod idle_logs;
+mod index_writes;
 mod lookup;
 mod lost_batches;
 mod lost_markers;

@@ -442,7 +442,8 @@ fn a_deleted_index_of_the_active_segment_is_not_continued_after_zeros() {
             node.disk.remove_file(&segment(0, "index")).unwrap();
         }
         append_values(&node.log(), 12);
-        node.manager.maintain(now_at(20_000));
+        // The background sync writes the new entries.
+        node.manager.maintain(now_at(70_000));
         scrub(&node);
         node.disk.read_file(&segment(0, "index")).unwrap()
     });

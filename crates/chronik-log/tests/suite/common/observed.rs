@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, OpenMode, SimDisk};
-use chronik_log::LogConfig;
+use chronik_log::{LogConfig, ManagerOptions};
 use parking_lot::{Condvar, Mutex};
 
 use super::{Node, dir, now_at, open_manager, options};
@@ -17,6 +17,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Default)]
 pub(crate) struct Observer {
     extra_bytes: AtomicU64,
+    extra_write_count: AtomicU64,
     read_bytes: AtomicU64,
     largest_read_bytes: AtomicU64,
     gate: Mutex<Gate>,
@@ -34,6 +35,11 @@ impl Observer {
     /// The bytes written since the last call, other than by appends.
     pub(crate) fn take_extra_bytes(&self) -> u64 {
         self.extra_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    /// The writes since the last call, other than appends.
+    pub(crate) fn take_extra_write_count(&self) -> u64 {
+        self.extra_write_count.swap(0, Ordering::Relaxed)
     }
 
     pub(crate) fn read_bytes(&self) -> u64 {
@@ -72,7 +78,7 @@ impl Observer {
     }
 }
 
-struct ObservedDisk(SimDisk, Arc<Observer>);
+pub(crate) struct ObservedDisk(pub(crate) SimDisk, pub(crate) Arc<Observer>);
 struct ObservedFile(Arc<dyn DiskFile>, Arc<Observer>, PathBuf);
 
 impl DiskLayer for ObservedDisk {
@@ -103,6 +109,7 @@ impl FileLayer for ObservedFile {
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
         self.1.extra_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.1.extra_write_count.fetch_add(1, Ordering::Relaxed);
         self.0.write_all_at(bytes, offset_bytes)
     }
 
@@ -117,8 +124,16 @@ pub(crate) fn observed(config: LogConfig) -> (Node, Arc<Observer>) {
 }
 
 pub(crate) fn observed_on(disk: SimDisk, config: LogConfig, boot_id: &str) -> (Node, Arc<Observer>) {
+    observed_with(disk, config, options(boot_id))
+}
+
+pub(crate) fn observed_with(
+    disk: SimDisk,
+    config: LogConfig,
+    options: ManagerOptions,
+) -> (Node, Arc<Observer>) {
     let (observer, config) = (Arc::<Observer>::default(), Arc::new(config));
     let layer: Arc<dyn Disk> = Arc::new(ObservedDisk(disk.clone(), Arc::clone(&observer)));
-    let manager = open_manager(&layer, &dir(), options(boot_id), &config, now_at(0)).unwrap();
+    let manager = open_manager(&layer, &dir(), options, &config, now_at(0)).unwrap();
     (Node { disk, manager, config }, observer)
 }
