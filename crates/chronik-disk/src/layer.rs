@@ -22,6 +22,11 @@ pub trait DiskLayer: Send + Sync + 'static {
         self.inner().rename(from, to)
     }
 
+    /// See [`Disk::remove_file`].
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner().remove_file(path)
+    }
+
     /// See [`Disk::sync_dir`].
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.inner().sync_dir(path)
@@ -123,7 +128,7 @@ impl<L: DiskLayer> Disk for L {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.inner().remove_file(path)
+        DiskLayer::remove_file(self, path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -1,5 +1,8 @@
 //! Periodic work for the logs (retention, producer expiry, checkpoints, timed syncs and file removal), and the clean
-//! shutdown. A run visits only the logs that have changed or reached a deadline.
+//! shutdown. A run visits only the logs that have changed or reached a deadline. Each directory is maintained
+//! on its own.
+
+mod jobs;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -22,6 +25,7 @@ use crate::partition_queue::PartitionQueue;
 use crate::retention::delete_old_segments;
 use crate::stats::add;
 use crate::{LogError, ManagerOptions, journal, kafka_checkpoint, names};
+pub(crate) use jobs::Job;
 
 /// The maximum interval between maintenance runs, which bounds the delay of new `flush.ms` and removal deadlines.
 const PASS_MS_MAX: u64 = 1_000;
@@ -30,24 +34,12 @@ const PASS_MS_MAX: u64 = 1_000;
 /// directory.
 const SYNCED_FILES_MIN: usize = 4;
 
-/// The times at which the periodic tasks are next due.
-pub(crate) struct Schedule {
-    checkpoint: MonotonicMs,
-    retention: MonotonicMs,
-}
-
-impl Schedule {
-    pub(crate) fn first(options: &ManagerOptions, now: Now) -> Self {
-        Self {
-            checkpoint: now.monotonic.plus_ms(options.checkpoint_interval_ms),
-            retention: now.monotonic.plus_ms(options.retention_check_interval_ms.min(30_000)),
-        }
-    }
-}
-
 /// The times at which a directory and its unchanged logs need maintenance.
 #[derive(Default)]
 pub(crate) struct DirSchedule {
+    /// When the intervals of the checkpoints and of retention end.
+    next_checkpoint: MonotonicMs,
+    next_retention: MonotonicMs,
     checkpoint: CheckpointTimer,
     synced_checkpoint: MonotonicMs,
     /// When `flush.ms` ends.
@@ -60,6 +52,14 @@ pub(crate) struct DirSchedule {
 }
 
 impl DirSchedule {
+    pub(crate) fn first(options: &ManagerOptions, now: Now) -> Self {
+        Self {
+            next_checkpoint: now.monotonic.plus_ms(options.checkpoint_interval_ms),
+            next_retention: now.monotonic.plus_ms(options.retention_check_interval_ms.min(30_000)),
+            ..Self::default()
+        }
+    }
+
     /// Deletes old segments and expires producers.
     fn apply_retention(&mut self, manager: &LogManager, dir: &Arc<LogDir>, now: Now) {
         let visited = manager.take_changed(dir, Visitor::Retention, self.expiries.pop_up_to(now.wall.get()));
@@ -106,58 +106,64 @@ impl DirSchedule {
     }
 }
 
-pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
-    let mut due = manager.maintenance.lock();
-    let options = &manager.shared.options;
-    manager.recover_waiting(now);
+pub(crate) fn run(manager: &Arc<LogManager>, now: Now) -> MonotonicMs {
     manager.flush_queue().resume_suspended();
     manager.dirs.store();
-    let mut next = now.monotonic.plus_ms(PASS_MS_MAX);
-    let holds_deletions = manager.are_deletions_paused();
-    let retention_is_due = due.retention <= now.monotonic && !holds_deletions;
-    if retention_is_due {
-        due.retention = now.monotonic.plus_ms(options.retention_check_interval_ms);
+    match manager.dirs.managed.as_slice() {
+        [only] => run_dir(manager, only, now),
+        several => (0..several.len())
+            .filter_map(|position| jobs::request(manager, position, now))
+            .fold(now.monotonic.plus_ms(PASS_MS_MAX), MonotonicMs::min),
     }
-    for managed_dir in &manager.dirs.managed {
-        if managed_dir.dir.check_online().is_err() {
-            continue;
-        }
-        let (dir, mut schedule) = (&managed_dir.dir, managed_dir.schedule.lock());
-        if retention_is_due {
-            schedule.apply_retention(manager, dir, now);
-        }
-        if dir.take_start_moved() {
-            let moved = manager.take_changed(dir, Visitor::MovedStart, Vec::new());
-            let logs: Vec<Arc<Log>> = moved.into_iter().filter_map(|(_, log)| log).collect();
-            delete_old_segments(dir, &logs, false, now);
-        }
-        schedule.visit_active(manager, dir, now);
-        next = schedule.flushes.first_key().map_or(next, |at| next.min(at));
-        managed_dir.dir.removals.remove_due(&*manager.disk, now.monotonic);
-        // Write deferred entries before anything else takes the freed space.
-        write_deferred_entries(manager, managed_dir);
-        if schedule.checkpoint.poll(dir, now.monotonic, due.checkpoint <= now.monotonic) {
-            let synced = schedule.synced_checkpoint <= now.monotonic;
-            match write_checkpoint(manager, managed_dir, synced, None) {
-                Ok(true) if synced => {
-                    schedule.synced_checkpoint = now.monotonic.plus_ms(SYNCED_INTERVAL_MS);
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::warn!(dir = %managed_dir.dir.path.display(), %error, "cannot write the checkpoint; will retry");
-                }
+}
+
+/// Does a directory's due work, and returns when it needs the next run.
+fn run_dir(manager: &LogManager, managed_dir: &ManagedDir, now: Now) -> MonotonicMs {
+    let (dir, mut schedule) = (&managed_dir.dir, managed_dir.schedule.lock());
+    let options = &manager.shared.options;
+    manager.recover_waiting(dir, now);
+    let latest = now.monotonic.plus_ms(PASS_MS_MAX);
+    if dir.check_online().is_err() {
+        return latest;
+    }
+    let holds_deletions = manager.are_deletions_paused();
+    if schedule.next_retention <= now.monotonic && !holds_deletions {
+        schedule.next_retention = now.monotonic.plus_ms(options.retention_check_interval_ms);
+        schedule.apply_retention(manager, dir, now);
+    }
+    if dir.take_start_moved() {
+        let moved = manager.take_changed(dir, Visitor::MovedStart, Vec::new());
+        let logs: Vec<Arc<Log>> = moved.into_iter().filter_map(|(_, log)| log).collect();
+        delete_old_segments(dir, &logs, false, now);
+    }
+    schedule.visit_active(manager, dir, now);
+    // Retention may leave hundreds of segments at once. They must not lengthen the next recovery.
+    let appended_bytes_max = dir.pacing.appended_bytes().saturating_add(options.checkpoint_bytes_max);
+    dir.removals
+        .remove_due(&*manager.disk, now.monotonic, || appended_bytes_max <= dir.pacing.appended_bytes());
+    // Write deferred entries before anything else takes the freed space.
+    write_deferred_entries(manager, managed_dir);
+    let has_interval_ended = schedule.next_checkpoint <= now.monotonic;
+    if has_interval_ended {
+        schedule.next_checkpoint = now.monotonic.plus_ms(options.checkpoint_interval_ms);
+    }
+    if schedule.checkpoint.poll(dir, now.monotonic, has_interval_ended) {
+        let synced = schedule.synced_checkpoint <= now.monotonic;
+        match write_checkpoint(manager, managed_dir, synced, None) {
+            Ok(true) if synced => schedule.synced_checkpoint = now.monotonic.plus_ms(SYNCED_INTERVAL_MS),
+            Ok(_) => {}
+            Err(error) => {
+                tracing::warn!(dir = %dir.path.display(), %error, "cannot write the checkpoint; will retry");
             }
         }
     }
-    if due.checkpoint <= now.monotonic {
-        due.checkpoint = now.monotonic.plus_ms(options.checkpoint_interval_ms);
-    }
-    next = next.min(due.checkpoint);
-    if !holds_deletions {
-        next = next.min(due.retention);
-    }
-    let removal = manager.dirs.online().filter_map(|dir| dir.removals.next_due()).min();
-    removal.map_or(next, |removal| next.min(removal.max(now.monotonic.plus_ms(1))))
+    let deadlines = [
+        schedule.flushes.first_key(),
+        Some(schedule.next_checkpoint),
+        (!holds_deletions).then_some(schedule.next_retention),
+        dir.removals.next_due().map(|due| due.max(now.monotonic.plus_ms(1))),
+    ];
+    deadlines.into_iter().flatten().fold(latest, MonotonicMs::min)
 }
 
 fn write_deferred_entries(manager: &LogManager, managed_dir: &ManagedDir) {
@@ -495,7 +501,7 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
             let prepared = log.prepare_shutdown();
             result = result.and(prepared);
         }
-        dir.removals.remove_due(&*manager.disk, now.monotonic);
+        dir.removals.remove_due(&*manager.disk, now.monotonic, || false);
         write_deferred_entries(manager, managed_dir);
         let result = result.and_then(|()| {
             manager.checkpoint_blocker(dir).map_or(Ok(()), Err)?;

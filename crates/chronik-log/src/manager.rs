@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_disk::Disk;
 use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 
 use crate::changes::Visitor;
 use crate::dir::{LogDir, Shared};
@@ -17,6 +17,7 @@ use crate::dirs::{Impairment, LogDirDescription, LogDirs, MoveError};
 use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
 use crate::log::{LogParts, replace_unsynced};
+use crate::maintenance::DirSchedule;
 use crate::recovery::PriorState;
 use crate::startup::{FailedLog, Recovered, StartingLogManager};
 use crate::stats::LogStats;
@@ -49,7 +50,6 @@ pub struct LogManager {
     flush_queue: Arc<FlushQueue>,
     /// See [`LogManager::pause_deletions`].
     holds_deletions: AtomicBool,
-    pub(crate) maintenance: Mutex<crate::maintenance::Schedule>,
 }
 
 impl LogManager {
@@ -68,7 +68,9 @@ impl LogManager {
 
     pub(crate) fn new(dirs: LogDirs, recovered: Recovered, now: Now) -> Self {
         let (disk, shared) = (Arc::clone(&dirs.disk), Arc::clone(&dirs.shared));
-        let maintenance = Mutex::new(crate::maintenance::Schedule::first(&shared.options, now));
+        for managed_dir in &dirs.managed {
+            *managed_dir.schedule.lock() = DirSchedule::first(&shared.options, now);
+        }
         let flush_queue = Arc::default();
         shared.flush_queue.get_or_init(|| Arc::downgrade(&flush_queue));
         Self {
@@ -82,7 +84,6 @@ impl LogManager {
             creating: IoMutex::default(),
             flush_queue,
             holds_deletions: AtomicBool::new(false),
-            maintenance,
         }
     }
 
@@ -428,17 +429,17 @@ impl LogManager {
         Ok(carried)
     }
 
-    /// Retries the recovery of logs that failed on a full disk, if there is space now.
-    pub(crate) fn recover_waiting(&self, now: Now) {
-        if self.failed.read().is_empty() {
+    /// Retries the recovery of a directory's logs that failed on a full disk, if there is space now. No checkpoint of
+    /// the directory may run meanwhile: it could miss a log that is no longer failed, and was not listed yet.
+    pub(crate) fn recover_waiting(&self, dir: &Arc<LogDir>, now: Now) {
+        let is_here = |failed: &FailedLog| Arc::ptr_eq(failed.dir(), dir);
+        if !self.failed.read().values().any(is_here) {
             return;
         }
         // Query the free space without holding a lock, because fetches read `failed` too.
-        let with_space: Vec<&Arc<LogDir>> =
-            self.dirs.open.iter().filter(|dir| crate::startup::has_space(dir)).collect();
+        let has_space = crate::startup::has_space(dir);
         let due = |(partition, failed): (&TopicPartition, &mut FailedLog)| {
-            let has_space = with_space.iter().any(|dir| Arc::ptr_eq(dir, failed.dir()));
-            failed.is_due(now, has_space).then(|| partition.clone())
+            (is_here(failed) && failed.is_due(now, has_space)).then(|| partition.clone())
         };
         let due: Vec<TopicPartition> = self.failed.write().iter_mut().filter_map(due).collect();
         for partition in due {
@@ -544,8 +545,9 @@ impl LogManager {
     }
 
     /// Runs the tasks that are due: checkpoints, retention, `flush.ms`, removal of deleted files, producer expiry and
-    /// freeing idle memory. Returns the time of the next run.
-    pub fn maintain(&self, now: Now) -> MonotonicMs {
+    /// freeing idle memory. Returns the time of the next run. With several directories, the
+    /// [executor](Self::set_sync_executor) runs the tasks of each.
+    pub fn maintain(self: &Arc<Self>, now: Now) -> MonotonicMs {
         crate::maintenance::run(self, now)
     }
 

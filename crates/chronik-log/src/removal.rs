@@ -32,15 +32,17 @@ impl RemovalQueue {
         self.entries.lock().push(Removal { due, path, is_dir: true });
     }
 
-    /// Removes the paths that are due. A failure is logged once, and the path is left for the next startup.
-    pub(crate) fn remove_due(&self, disk: &dyn Disk, now: MonotonicMs) {
+    /// Removes the paths that are due, until `must_pause` holds after one. A failure is logged once, and the path is left
+    /// for the next startup.
+    pub(crate) fn remove_due(&self, disk: &dyn Disk, now: MonotonicMs, must_pause: impl Fn() -> bool) {
         let due: Vec<Removal> = {
             let mut entries = self.entries.lock();
             let (due, later) = entries.drain(..).partition(|entry| entry.due <= now);
             *entries = later;
             due
         };
-        for entry in due {
+        let mut due = due.into_iter();
+        for entry in due.by_ref() {
             let removed =
                 if entry.is_dir { disk.remove_dir_all(&entry.path) } else { disk.remove_file(&entry.path) };
             match removed {
@@ -49,7 +51,11 @@ impl RemovalQueue {
                 }
                 Ok(()) | Err(_) => {}
             }
+            if must_pause() {
+                break;
+            }
         }
+        self.entries.lock().splice(..0, due);
     }
 
     /// When the next removal is due.

@@ -41,6 +41,10 @@ impl Pacing {
         }
     }
 
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes.load(Ordering::Relaxed)
+    }
+
     /// Begins a checkpoint, and returns the bytes appended since the last one.
     pub(crate) fn reset(&self) -> u64 {
         self.is_urgent.store(false, Ordering::Relaxed);
@@ -60,7 +64,7 @@ pub(crate) struct CheckpointTimer {
 impl CheckpointTimer {
     /// Whether to write a checkpoint now. Called in every maintenance run.
     pub(crate) fn poll(&mut self, dir: &LogDir, now: MonotonicMs, has_interval_ended: bool) -> bool {
-        let bytes = dir.pacing.appended_bytes.load(Ordering::Relaxed);
+        let bytes = dir.pacing.appended_bytes();
         if std::mem::replace(&mut self.seen_bytes, bytes) != bytes {
             self.last_growth = now;
         }

@@ -27,7 +27,7 @@ use crate::checkpoint::PartitionCheckpoint;
 use crate::checkpoint::delta::DeltaFile;
 use crate::dir::{LogDir, Shared};
 use crate::journal::{JournalEntry, JournalEntryKind};
-use crate::maintenance::DirSchedule;
+use crate::maintenance::{DirSchedule, Job};
 use identity::DirIdentity;
 use placement::DirId;
 
@@ -68,7 +68,9 @@ pub(crate) struct ManagedDir {
     pub(crate) checkpoint_bytes: AtomicU64,
     /// `None` if the next checkpoint must be a full one. Held while a checkpoint is written.
     pub(crate) deltas: Mutex<Option<DeltaFile>>,
+    /// Held during a maintenance run.
     pub(crate) schedule: Mutex<DirSchedule>,
+    pub(crate) job: Mutex<Job>,
     /// The last state of the logs that were missing at startup. Checkpoints keep it while they are, so that an older
     /// copy that is put back is seen to lack records.
     pub(crate) missing: Mutex<Vec<PartitionCheckpoint>>,
@@ -90,6 +92,7 @@ impl ManagedDir {
             checkpoint_bytes: AtomicU64::new(0),
             deltas: Mutex::default(),
             schedule: Mutex::default(),
+            job: Mutex::default(),
             missing: Mutex::default(),
             identity: Mutex::default(),
             is_known: false,

@@ -17,8 +17,8 @@ use std::sync::atomic::Ordering;
 
 use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 
-use super::LogDirs;
 use super::placement::{DirId, Entry};
+use super::{LogDirs, ManagedDir};
 use crate::creation::DirOwner;
 use crate::dir::LogDir;
 use crate::journal::JournalEntryKind;
@@ -215,7 +215,9 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
     // The switch closes the files from which a deleted segment can be copied back.
     log.check_files(now);
     // No checkpoint or retention run may see the log in between.
-    let _maintenance = manager.maintenance.lock();
+    let is_involved = |it: &&ManagedDir| Arc::ptr_eq(&it.dir, &source) || Arc::ptr_eq(&it.dir, &target);
+    let _schedules: Vec<_> =
+        manager.dirs.managed.iter().filter(is_involved).map(|it| it.schedule.lock()).collect();
     {
         let (_segments_lock, _sync_lock) = (log.segments_lock.lock(), log.sync_lock.lock());
         let mut writer = log.writer.lock();

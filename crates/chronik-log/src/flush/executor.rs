@@ -23,6 +23,8 @@ pub enum SyncClass {
     },
     /// The disk work of the timer and apply threads.
     Task,
+    /// The maintenance of one of several log directories. Each has at most one such job at a time.
+    Maintenance,
     /// Reads into the page cache. They are only hints, so an executor that stops may drop them.
     ReadAhead,
 }
@@ -66,7 +68,7 @@ impl Log {
 }
 
 impl LogDir {
-    fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool {
+    pub(crate) fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool {
         self.shared.executor.get().is_some_and(|executor| executor.execute(class, topic, job))
     }
 

@@ -40,7 +40,7 @@ fn write(log: &Log, epoch: i32, count: usize, value_bytes: usize) -> Option<()> 
     Some(())
 }
 
-fn run(manager: &LogManager, seconds: Range<u64>) {
+fn run(manager: &Arc<LogManager>, seconds: Range<u64>) {
     for second in seconds {
         manager.maintain(now_at(second * 1_000));
         manager.flush_queue().sync_batch();

@@ -6,8 +6,8 @@ use std::sync::mpsc::{Receiver, channel};
 use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation};
 use chronik_log::{AppendError, Log, LogConfig, LogError, SyncClass, SyncExecutor, SyncJob};
 use chronik_types::{LeaderEpoch, Offset, TopicId};
-use parking_lot::Mutex;
 
+use crate::common::jobs::Manual;
 use crate::common::observed::{Observer, TIMEOUT, observed};
 use crate::common::*;
 
@@ -26,29 +26,6 @@ struct WithoutBackground;
 impl SyncExecutor for WithoutBackground {
     fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool {
         class == SyncClass::Background || ThreadPerJob.execute(class, topic, job)
-    }
-}
-
-/// Keeps jobs until the test runs them.
-#[derive(Default)]
-struct Manual(Mutex<Vec<(SyncClass, SyncJob)>>);
-
-impl SyncExecutor for Manual {
-    fn execute(&self, class: SyncClass, _topic: &Arc<str>, job: SyncJob) -> bool {
-        self.0.lock().push((class, job));
-        true
-    }
-}
-
-impl Manual {
-    /// Runs the jobs of a class that are queued now, and returns their number.
-    fn run(&self, class: SyncClass) -> usize {
-        let jobs: Vec<_> = self.0.lock().extract_if(.., |(of, _)| *of == class).collect();
-        let count = jobs.len();
-        for (_, job) in jobs {
-            job();
-        }
-        count
     }
 }
 

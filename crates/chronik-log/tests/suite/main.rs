@@ -32,6 +32,7 @@ mod lookup;
 mod lost_batches;
 mod lost_markers;
 mod lost_records;
+mod maintenance;
 mod manager;
 mod many_segments;
 mod missing_files;

@@ -70,6 +70,8 @@ pub(crate) fn start_sync_pool(
             TASK_THREADS_MAX.min(threads_max.div_ceil(TASK_STACK_BYTES / STACK_BYTES)),
             TASK_STACK_BYTES,
         ),
+        // One for each directory. A run may recover a log.
+        maintenance: with_stack("dir-maintenance", dir_count.max(1), TASK_STACK_BYTES),
         read_ahead: threads("read-ahead", READ_AHEAD_THREADS_MAX),
         starter: Waker::new(),
     };
@@ -85,6 +87,7 @@ struct SyncPool {
     background: Arc<Threads>,
     request: Vec<Arc<Threads>>,
     task: Arc<Threads>,
+    maintenance: Arc<Threads>,
     read_ahead: Arc<Threads>,
     starter: Waker,
 }
@@ -145,6 +148,7 @@ impl SyncExecutor for SyncPool {
             SyncClass::Background => &self.background,
             SyncClass::Request { dir } => &self.request[dir % self.request.len()],
             SyncClass::Task => &self.task,
+            SyncClass::Maintenance => &self.maintenance,
             SyncClass::ReadAhead if cfg!(target_os = "linux") => &self.read_ahead,
             SyncClass::ReadAhead => return false,
         };
@@ -172,7 +176,7 @@ impl SyncExecutor for SyncPool {
 impl SyncPool {
     /// All groups of threads, in the order in which they stop: the jobs of each queue jobs for the later ones.
     fn groups(&self) -> impl Iterator<Item = &Arc<Threads>> {
-        [&self.read_ahead, &self.task, &self.new_log]
+        [&self.read_ahead, &self.maintenance, &self.task, &self.new_log]
             .into_iter()
             .chain(&self.request)
             .chain(&self.flush)
@@ -293,6 +297,7 @@ mod tests {
             (SyncClass::Request { dir: 0 }, 64),
             (SyncClass::Request { dir: 1 }, 64),
             (SyncClass::Task, 16),
+            (SyncClass::Maintenance, 2),
         ] {
             for _ in 0..count + 10 {
                 let (gate, sender) = (Arc::clone(&gate), sender.clone());
@@ -306,7 +311,7 @@ mod tests {
         }
         drop(closed);
         worker.stop();
-        assert_eq!(started.try_iter().count(), 60, "stopping completes the queued jobs");
+        assert_eq!(started.try_iter().count(), 70, "stopping completes the queued jobs");
         assert!(!pool.execute(SyncClass::Flush, &"orders".into(), Box::new(|| ())));
     }
 

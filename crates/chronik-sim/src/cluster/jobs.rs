@@ -89,7 +89,7 @@ impl SyncExecutor for Threads {
     fn execute(&self, class: SyncClass, _topic: &Arc<str>, job: SyncJob) -> bool {
         let kind = match class {
             SyncClass::ReadAhead => JobKind::ReadAhead,
-            SyncClass::Task => JobKind::Task,
+            SyncClass::Task | SyncClass::Maintenance => JobKind::Task,
             SyncClass::NewLog => JobKind::NewLog,
             SyncClass::Request { .. } => JobKind::Request,
             SyncClass::Flush => JobKind::Flush,

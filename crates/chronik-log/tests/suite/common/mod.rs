@@ -2,6 +2,7 @@
 
 pub(crate) mod compaction;
 pub(crate) mod dirs;
+pub(crate) mod jobs;
 pub(crate) mod observed;
 pub(crate) mod scrubbing;
 
