@@ -28,13 +28,42 @@ struct Gaps {
 }
 
 impl Gaps {
-    /// Takes the retained ones of some offsets out of a gap, if it has them all.
-    fn fill(&mut self, span: Span) -> bool {
+    /// The gap that has all retained offsets of a span, and these offsets.
+    fn find(&self, span: Span) -> Option<(usize, Range<i64>)> {
         let (start, end) = (span.base_offset.max(self.start_offset), span.end_offset);
         let position = self.ranges.iter().position(|gap| gap.start <= start && start < end && end <= gap.end);
-        let Some(gap) = position.map(|position| self.ranges.swap_remove(position)) else { return false };
+        position.map(|position| (position, start..end))
+    }
+
+    /// Takes the retained ones of some offsets out of a gap, if it has them all.
+    fn fill(&mut self, span: Span) -> bool {
+        let Some((position, Range { start, end })) = self.find(span) else { return false };
+        let gap = self.ranges.swap_remove(position);
         self.ranges.extend([gap.start..start, end..gap.end].into_iter().filter(|rest| !rest.is_empty()));
         true
+    }
+
+    /// Chooses the objects that fill the most offsets without overlapping. The attempts at one commit may divide their
+    /// records differently, and a failed one may lack any of its objects.
+    fn choose(&self, entries: Vec<ObjectEntry>) -> Vec<ObjectEntry> {
+        let mut fitting: Vec<_> =
+            entries.into_iter().filter_map(|entry| Some((self.find(entry.span)?.1, entry))).collect();
+        fitting.sort_by_key(|(offsets, _)| (offsets.end, offsets.start));
+        // For each length of a prefix: how many offsets it can fill, and the prefix before its last object if that is chosen.
+        let mut best = vec![(0, None)];
+        for (count, (offsets, _)) in fitting.iter().enumerate() {
+            let before = fitting.partition_point(|(earlier, _)| earlier.end <= offsets.start);
+            let (with, without) = (best[before].0 + (offsets.end - offsets.start), best[count].0);
+            best.push(if without < with { (with, Some(before)) } else { (without, None) });
+        }
+        let mut chosen = Vec::new();
+        while let Some((_, entry)) = fitting.pop() {
+            if let (_, Some(before)) = best[fitting.len() + 1] {
+                fitting.truncate(before);
+                chosen.push(entry);
+            }
+        }
+        chosen
     }
 }
 
@@ -88,9 +117,8 @@ impl Audit {
                 entries
                     .extend(unless_lost(read_checked(store, &object_key(key, name), None, describe).await)?);
             }
-            entries.sort_by_key(|it| (std::cmp::Reverse(it.span.end_offset), it.span.base_offset));
-            entries.retain(|entry| has_committed_epoch(head, entry) && gaps.fill(entry.span));
-            salvaged.extend(entries);
+            entries.retain(|entry| has_committed_epoch(head, entry));
+            salvaged.extend(gaps.choose(entries).into_iter().filter(|entry| gaps.fill(entry.span)));
         }
         self.lost.extend(gaps.ranges.into_iter().map(|offsets| Lost { offsets, ..index.clone() }));
         self.lost.sort_by_key(|it| it.offsets.start);
