@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 
 /// An amount that tasks share.
 pub(crate) struct Budget {
-    total: u64,
     state: Mutex<State>,
 }
 
 struct State {
-    free: u64,
+    total: u64,
+    used: u64,
     /// Bounded by the tasks: one of a kind for each partition, or the schema requests in flight.
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
 }
@@ -26,12 +26,18 @@ pub(crate) struct Permit {
 
 impl Budget {
     pub(crate) fn new(total: u64) -> Arc<Self> {
-        Arc::new(Self { total, state: Mutex::new(State { free: total, waiting: VecDeque::new() }) })
+        Arc::new(Self { state: Mutex::new(State { total, used: 0, waiting: VecDeque::new() }) })
+    }
+
+    /// Changes the total, which must stay at least the amount of any waiting task. Permits remain valid.
+    pub(crate) fn resize(&self, total: u64) {
+        self.state.lock().total = total;
+        self.admit(0);
     }
 
     /// Waits for an amount, or for the whole budget if that is less. Only a shutdown may drop the future.
     pub(crate) async fn acquire(self: &Arc<Self>, amount: u64) -> Permit {
-        let (amount, (sender, receiver)) = (amount.min(self.total), oneshot::channel());
+        let (amount, (sender, receiver)) = (amount.min(self.state.lock().total), oneshot::channel());
         self.state.lock().waiting.push_back((amount, sender));
         self.admit(0);
         let _cancelled = receiver.await;
@@ -41,18 +47,28 @@ impl Budget {
     /// Takes an amount if it is free and no task waits.
     pub(crate) fn try_acquire(self: &Arc<Self>, amount: u64) -> Option<Permit> {
         let mut state = self.state.lock();
-        state.free = state.free.checked_sub(amount).filter(|_| state.waiting.is_empty())?;
+        state.used =
+            state.used.checked_add(amount).filter(|used| *used <= state.total && state.waiting.is_empty())?;
         Some(Permit { budget: Arc::clone(self), amount })
     }
 
     fn admit(&self, returned: u64) {
-        let State { free, waiting } = &mut *self.state.lock();
-        *free += returned;
-        while let Some((amount, sender)) = waiting.pop_front_if(|(amount, _)| *amount <= *free) {
-            *free -= amount;
+        let State { total, used, waiting } = &mut *self.state.lock();
+        *used -= returned;
+        while let Some((amount, sender)) =
+            waiting.pop_front_if(|(amount, _)| *amount <= total.saturating_sub(*used))
+        {
+            *used += amount;
             // Dropping the sender wakes the task.
             drop(sender);
         }
+    }
+}
+
+impl Permit {
+    /// Takes the same amount again, if it is free and no task waits.
+    pub(crate) fn try_clone(&self) -> Option<Self> {
+        self.budget.try_acquire(self.amount)
     }
 }
 

@@ -15,8 +15,10 @@ pub struct RemoteConfig {
     pub store: Option<Store>,
     /// `restore.time`, in milliseconds since the epoch.
     pub restore_time_ms: Option<i64>,
-    /// The size from which an object is complete. Uploads use at most four times this memory.
+    /// The size from which an object is complete.
     pub object_bytes: u64,
+    /// Uploads use at most the memory of this many whole objects.
+    pub upload_objects_max: u64,
     /// Distinguishes the data directory from copies of its files. It is 0 if unknown.
     pub directory_fingerprint: u64,
     /// The bucket's URL for the readers of tables. The default is the store's location.
@@ -28,6 +30,9 @@ pub struct RemoteConfig {
 }
 
 impl RemoteConfig {
+    /// Uploads may always use the memory of this many whole objects, however small the node or slow the bucket is.
+    pub const UPLOAD_OBJECTS_MIN: u64 = 4;
+
     /// The configs of `chronik remote`, if this node has a bucket.
     pub(crate) fn flush_entries(&self) -> impl Iterator<Item = BrokerConfigEntry> {
         let names = self.store.iter().flat_map(|_| COMMAND_CONFIGS);
@@ -56,6 +61,7 @@ impl Default for RemoteConfig {
             store: None,
             restore_time_ms: None,
             object_bytes: 32 << 20,
+            upload_objects_max: Self::UPLOAD_OBJECTS_MIN,
             directory_fingerprint: 0,
             reader_url: None,
             table_memory_bytes: 256 << 20,

@@ -11,6 +11,7 @@
 mod adopt;
 mod audits;
 mod backlog;
+mod buffer_pool;
 mod eviction;
 mod flush;
 mod lookup;
@@ -21,9 +22,10 @@ mod repair;
 mod retention;
 mod schedule;
 mod schemas;
-mod spare_buffer;
 mod stats;
 mod upload;
+mod upload_window;
+mod writes;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -38,7 +40,7 @@ use parking_lot::Mutex;
 
 use crate::budget::Budget;
 use crate::cluster::Cluster;
-use crate::config::{RemoteSettings, TopicOverrides};
+use crate::config::{RemoteConfig, RemoteSettings, TopicOverrides};
 use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
@@ -49,16 +51,14 @@ use schedule::Schedule;
 use stats::Counters;
 pub use stats::{RemoteFailure, RemoteOperation, RemoteStats};
 
-/// The uploads in flight hold at most the memory of this many whole objects.
-const UPLOAD_OBJECTS_MAX: u64 = 4;
 /// The maximum number of partitions that download records to become leaders at once.
 const ADOPTIONS_MAX: u64 = 16;
 /// The maximum number of partitions that read their manifests for retention or for producer state at once.
 const MANIFEST_READS_MAX: u64 = 16;
 /// The maximum number of partitions that check their objects at once, for audits and for eviction each.
 const CHECKS_MAX: u64 = 32;
-/// The maximum number of partitions that are repaired at once. It leaves half the memory to uploads.
-const REPAIRS_MAX: u64 = UPLOAD_OBJECTS_MAX / 2;
+/// The maximum number of partitions that are repaired at once. It leaves at least half the memory to uploads.
+const REPAIRS_MAX: u64 = RemoteConfig::UPLOAD_OBJECTS_MIN / 2;
 
 /// Why background work has failed. It is logged, and the work is repeated.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
@@ -86,8 +86,8 @@ pub struct Remote {
     schedule: Mutex<Schedule>,
     /// Whether partitions are to be visited before the next tick.
     has_news: AtomicBool,
-    upload_memory: Arc<Budget>,
-    spare_buffer: spare_buffer::SpareBuffer,
+    upload_window: upload_window::UploadWindow,
+    buffers: buffer_pool::BufferPool,
     schemas: schemas::SchemaQueries,
     end_offset_channel: Arc<SerialChannel>,
     adoptions: Arc<Budget>,
@@ -126,8 +126,8 @@ impl Remote {
             eviction_checks: Budget::new(CHECKS_MAX),
             schedule: Mutex::default(),
             has_news: AtomicBool::new(false),
-            spare_buffer: spare_buffer::SpareBuffer::default(),
-            upload_memory: Budget::new(UPLOAD_OBJECTS_MAX * config.object_bytes),
+            upload_window: upload_window::UploadWindow::new(config),
+            buffers: buffer_pool::BufferPool::new(config),
             schemas: schemas::SchemaQueries::new(config.object_bytes),
             end_offset_channel: SerialChannel::new(peers, PeerChannel::EndOffsets),
             adoptions: Budget::new(ADOPTIONS_MAX),

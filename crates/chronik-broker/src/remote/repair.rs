@@ -219,7 +219,11 @@ impl Upload<'_> {
                 Part::Local(offsets) => {
                     self.next = Offset(offsets.start);
                     let (end, limit_bytes) = (Offset(offsets.end), remote.cluster.config.remote.object_bytes);
-                    while self.next < end && self.add_object(end, limit_bytes, false).await? {}
+                    while self.next < end
+                        && let Some((_, write)) = self.add_object(end, limit_bytes, false).await?
+                    {
+                        write.await?;
+                    }
                 }
                 Part::Skipped(offsets) => {
                     self.add_placeholder(former, offsets.clone()).await?;

@@ -198,6 +198,8 @@ impl Remote {
         if is_tick {
             keys.extend(self.partitions.take_scheduled(Check::Remote).iter().map(|it| it.key()));
             self.access.iter().for_each(|access| access.reader.tick());
+            self.buffers.expire(now.monotonic);
+            self.upload_window.update(now.monotonic, 0);
             self.start_evictions(now, &image);
             self.queue_all_audits();
         }

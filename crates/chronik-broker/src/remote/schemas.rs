@@ -111,7 +111,7 @@ impl Remote {
     /// The memory that a partition's uploads take from.
     pub(super) fn upload_memory_of(&self, partition: &Partition) -> &Arc<Budget> {
         let is_first = is_uploaded_first(&self.cluster.metadata.image(), &partition.topic);
-        if is_first { &self.schemas.upload_memory } else { &self.upload_memory }
+        if is_first { &self.schemas.upload_memory } else { &self.upload_window.memory }
     }
 
     /// The permits for a partition's audits, and for its repairs.

@@ -1,6 +1,7 @@
 //! Uploads a leader's records: data objects first, then the manifest, and then the commit in the metadata.
 //!
-//! Nothing refers to an object before that commit. The objects of a failed attempt are left to the controller's cleanup.
+//! The data objects are read in order and written concurrently. The manifest follows only if all of them are written, and
+//! nothing refers to an object before the commit. The objects of a failed attempt are left to the controller's cleanup.
 
 use std::sync::Arc;
 
@@ -15,15 +16,15 @@ use chronik_remote::{Aborted, Manifest, ObjectBuilder, ObjectEntry, PutMode};
 use chronik_types::{LeaderEpoch, Now, Offset};
 
 use super::backlog::{Backlog, Extent, Position, object_end};
+use super::writes::Writes;
 use super::{Failure, Remote, yield_now};
 use crate::partition::Partition;
 
 /// The maximum number of objects in one commit, so that a large backlog is evicted as it goes and others get their turn.
+/// A commit has more only if they are all in flight at once.
 const COMMIT_OBJECTS_MAX: usize = 8;
 /// How much is read from the log before other tasks run.
 const READ_BYTES_MAX: u64 = 1 << 20;
-/// Room for the trailer, so that appending it does not move the object.
-const TRAILER_BYTES: usize = 4 << 10;
 /// How often one object is written before the upload fails. That discards all objects of its commit.
 const PUT_ATTEMPTS_MAX: u64 = 3;
 /// The delay before the second attempt.
@@ -32,6 +33,11 @@ const PUT_RETRY_MS: u64 = 100;
 const HALVINGS_MAX: u32 = 4;
 /// The age at which the backup of a compacted log is replaced, so that deleted keys leave the bucket too.
 const FULL_UPLOAD_AGE_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+
+/// The write of one object. It begins when it is polled.
+pub(super) trait Write: Future<Output = Result<(), Failure>> + Send {}
+
+impl<F: Future<Output = Result<(), Failure>> + Send> Write for F {}
 
 /// One attempt at a commit.
 pub(super) struct Upload<'a> {
@@ -76,7 +82,8 @@ impl Remote {
         let is_compacted = log.config().cleanup_policy.compact;
         let expected_bytes = if is_compacted { log.size_bytes() } else { size_bytes.saturating_mul(2) };
         let limit_bytes = expected_bytes.clamp(object_bytes / 8, object_bytes);
-        let _memory = self.upload_memory_of(&partition).acquire(limit_bytes).await;
+        let permit = self.upload_memory_of(&partition).acquire(limit_bytes).await;
+        let mut writes = Writes::new(&self.upload_window, permit);
         // On a slow network, smaller objects arrive before their deadline.
         let limit_bytes = (limit_bytes >> failure_count.min(HALVINGS_MAX)).max(1);
         let _pause = is_compacted.then(|| log.pause_cleaning());
@@ -120,17 +127,25 @@ impl Remote {
             return Err("the high watermark has not caught up since the leader's election".into());
         }
         self.await_schemas(&partition).await?;
-        let mut object_count = 0;
-        while upload.next < end && (is_indivisible || object_count < COMMIT_OBJECTS_MAX) {
+        let (mut object_count, mut last_read) = (0, Ok(()));
+        while upload.next < end
+            && let Some(reserved) = writes.reserve().await
+            && (is_indivisible || object_count < COMMIT_OBJECTS_MAX || object_count == writes.count())
+        {
             let interval_ms = self.cluster.config.remote_upload_interval_ms;
             let until = head.is_tiered.then(|| object_end(began, log, upload.next, interval_ms));
             let until = until.flatten().map_or(end, |until| until.min(end));
             let needs_whole = 0 < object_count && until == end && extent == Extent::WholeObjects(end);
-            if !upload.add_object(until, limit_bytes, needs_whole).await? {
-                break;
+            match writes.during(upload.add_object(until, limit_bytes, needs_whole)).await {
+                Ok(Some((size_bytes, write))) => writes.push(reserved, size_bytes, write),
+                other => {
+                    last_read = other.map(drop);
+                    break;
+                }
             }
             object_count += 1;
         }
+        writes.finish().await.and(last_read)?;
         if object_count == 0 {
             return Err("the log has no batch where its index expects one".into());
         }
@@ -207,56 +222,57 @@ impl<'a> Upload<'a> {
         object_name(self.generation, self.version, self.remote.cluster.random.next_u64(), kind)
     }
 
-    /// Fails if the commit would be rejected. A deposed leader's log may also have changed during a read.
-    fn check_leader(&self) -> Result<(), Failure> {
-        let is_leader =
-            self.partition.role().leads_in(self.epoch) || self.partition.adopts_in() == Some(self.epoch);
-        let generation = self.remote.writable_generation(&self.remote.cluster.metadata.image());
-        (is_leader && generation == Some(self.generation))
-            .then_some(())
-            .ok_or("this broker may no longer upload it".into())
-    }
-
-    pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
-        let (remote, key) = (self.remote, object_key(self.storage_key, name));
-        while let delay_ms @ 1.. = remote.upload_pace.delay_ms(&remote.cluster, remote.now().monotonic) {
-            remote.cluster.sleep_ms(delay_ms.min(remote.tick_ms())).await;
-        }
-        remote.upload_pace.spend(&remote.cluster, remote.now().monotonic, bytes.len() as u64);
-        let mut attempt = 1;
-        loop {
-            self.check_leader()?;
-            let put = remote.access()?.store.put(&key, bytes.clone(), PutMode::Overwrite);
-            match put.await {
-                Err(_) if attempt < PUT_ATTEMPTS_MAX => remote.cluster.sleep_ms(attempt * PUT_RETRY_MS).await,
-                result => return Ok(result?),
+    /// Writes an object, unless the commit would be rejected. A deposed leader's log may also have changed during a read.
+    pub(super) fn put(&self, name: &str, bytes: Bytes) -> impl Write + use<'a> {
+        let Self { remote, partition, epoch, generation, .. } = *self;
+        let key = object_key(self.storage_key, name);
+        async move {
+            while let delay_ms @ 1.. = remote.upload_pace.delay_ms(&remote.cluster, remote.now().monotonic) {
+                remote.cluster.sleep_ms(delay_ms.min(remote.tick_ms())).await;
             }
-            attempt += 1;
+            remote.upload_pace.spend(&remote.cluster, remote.now().monotonic, bytes.len() as u64);
+            let mut attempt = 1;
+            loop {
+                let is_leader = partition.role().leads_in(epoch) || partition.adopts_in() == Some(epoch);
+                if !is_leader
+                    || remote.writable_generation(&remote.cluster.metadata.image()) != Some(generation)
+                {
+                    return Err("this broker may no longer upload it".into());
+                }
+                let put = remote.access()?.store.put(&key, bytes.clone(), PutMode::Overwrite);
+                match put.await {
+                    Err(_) if attempt < PUT_ATTEMPTS_MAX => {
+                        remote.cluster.sleep_ms(attempt * PUT_RETRY_MS).await
+                    }
+                    result => return Ok(result?),
+                }
+                attempt += 1;
+            }
         }
     }
 
-    /// Uploads the next batches below `until`. Returns false if there are none, or too few for `needs_whole`.
+    /// Adds an object with the next batches below `until` to the manifest. Returns its size, and its write, which must
+    /// succeed before the commit. Returns `None` if there are no batches, or too few for `needs_whole`.
     pub(super) async fn add_object(
         &mut self,
         until: Offset,
         limit_bytes: u64,
         needs_whole: bool,
-    ) -> Result<bool, Failure> {
-        let (log, now) = (self.partition.log(), self.remote.now());
+    ) -> Result<Option<(u64, impl Write + use<'a>)>, Failure> {
+        let (remote, log, now) = (self.remote, self.partition.log(), self.remote.now());
         if needs_whole {
             let backlog = Backlog::of(now, log, self.next.get(), &mut Position::default());
             if backlog.size_bytes() < limit_bytes {
-                return Ok(false);
+                return Ok(None);
             }
         }
-        let capacity = usize::try_from(limit_bytes.min(log.size_bytes()))? + TRAILER_BYTES;
-        let batches = self.remote.spare_buffer.take(capacity);
+        let (batches, loan) = remote.buffers.lend(usize::try_from(limit_bytes.min(log.size_bytes()))?);
         let mut object = NewObject { batches, next: self.next, ..NewObject::default() };
         while object.next < until {
             let log = Arc::clone(log);
             let read = move || object.read(&log, until, limit_bytes).map(|has_read| (object, has_read));
             let has_read;
-            (object, has_read) = self.remote.executor.offload(read).await?;
+            (object, has_read) = remote.executor.offload(read).await?;
             if !has_read {
                 break;
             }
@@ -265,12 +281,18 @@ impl<'a> Upload<'a> {
         let (NewObject { builder, batches, aborted, epochs, next }, name) =
             (object, self.new_name(Kind::Data));
         let finish = move || builder.finish(name, batches, aborted, now.wall.get());
-        let Some((entry, bytes)) = self.remote.executor.offload(finish).await else { return Ok(false) };
-        self.put(&entry.name, bytes.clone()).await?;
-        self.remote.spare_buffer.keep(&self.remote.cluster, bytes);
+        let Some((entry, bytes)) = remote.executor.offload(finish).await else { return Ok(None) };
+        let (size_bytes, put) = (bytes.len() as u64, self.put(&entry.name, bytes.clone()));
         self.next = next;
         self.add_entry(entry, epochs).await?;
-        Ok(true)
+        let write = async move {
+            put.await?;
+            let now = remote.now().monotonic;
+            loan.give_back(now, bytes);
+            remote.upload_window.update(now, size_bytes);
+            Ok(())
+        };
+        Ok(Some((size_bytes, write)))
     }
 
     /// Appends an object to the manifest.

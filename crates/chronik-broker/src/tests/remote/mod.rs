@@ -3,6 +3,7 @@
 mod adoption;
 mod followers;
 mod gaps;
+mod in_flight;
 mod lost_objects;
 mod operations;
 mod proof;
@@ -57,7 +58,14 @@ struct TestBucket {
     /// If this is set, the number of operations so far. Every fourth one fails.
     flaky_count: parking_lot::Mutex<Option<u32>>,
     /// While this is set, each write of a partition's object completes only when a test takes it from here.
-    held_puts: parking_lot::Mutex<Option<Vec<BucketDone<()>>>>,
+    held_puts: parking_lot::Mutex<Option<Vec<HeldPut>>>,
+}
+
+/// A write that has taken effect, but has not completed.
+struct HeldPut {
+    key: String,
+    size_bytes: u64,
+    done: BucketDone<()>,
 }
 
 impl TestBucket {
@@ -80,8 +88,10 @@ impl Bucket for TestBucket {
     }
 
     fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {
+        // Like a real bucket, it does not keep the writer's buffer.
+        let bytes = Bytes::copy_from_slice(&{ bytes });
         if let Some(held) = self.held_puts.lock().as_mut().filter(|_| split_key(key).is_some()) {
-            held.push(done);
+            held.push(HeldPut { key: key.to_owned(), size_bytes: bytes.len() as u64, done });
             return self.inner.put(key, bytes, mode, Box::new(drop));
         }
         self.unless_down(done, |done| self.inner.put(key, bytes, mode, done));

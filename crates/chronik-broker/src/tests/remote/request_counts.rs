@@ -17,7 +17,7 @@ fn partitions_that_get_records_while_they_wait_for_their_turn_are_uploaded_once_
         }
         for _ in 0..2 {
             let held = setup.bucket.held_puts.lock().replace(Vec::new());
-            held.into_iter().flatten().for_each(|done| done(Ok(())));
+            held.into_iter().flatten().for_each(|put| (put.done)(Ok(())));
             setup.pass(500);
         }
     }

@@ -83,8 +83,8 @@ fn uploads_that_wait_for_slow_schemas_leave_memory_for_them() {
     let ends = || ["_schemas", "wide"].map(|topic| uploaded_end(&setup, topic));
     setup.pass(2 * UPLOAD_INTERVAL_MS);
     assert_eq!(ends(), [0, 0]);
-    for done in held {
-        done(Ok(()));
+    for put in held {
+        (put.done)(Ok(()));
     }
     setup.pass(3_000);
     assert_eq!(ends(), [2, 1_000]);

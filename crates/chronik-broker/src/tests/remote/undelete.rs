@@ -432,7 +432,7 @@ fn upload_that_outlasts_the_deletion_is_reported_as_missing() {
     *setup.bucket.held_puts.lock() = Some(Vec::new());
     let id = delete_within(&setup, 6_000);
     let held = setup.bucket.held_puts.lock().take();
-    held.into_iter().flatten().for_each(|done| done(Ok(())));
+    held.into_iter().flatten().for_each(|put| (put.done)(Ok(())));
     undelete(&setup, id);
     assert!(missing(&setup).starts_with("partition 0 lacks the offsets 2 to 4"), "{}", missing(&setup));
     assert_eq!(setup.consume(0), [0, 1]);

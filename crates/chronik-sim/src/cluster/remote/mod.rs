@@ -68,6 +68,7 @@ pub(super) struct Origin {
 pub(super) struct RemotePlan {
     bucket: BucketPlan,
     object_bytes: u64,
+    upload_objects_max: u64,
     cache_bytes: u64,
     upload_interval_ms: u64,
     task_interval_ms: u64,
@@ -145,6 +146,7 @@ impl RemotePlan {
                 .get(rng.index(6))
                 .copied()
                 .filter(|_| !within_budget),
+            upload_objects_max: [RemoteConfig::UPLOAD_OBJECTS_MIN, 16][rng.index(2)],
             origin: None,
             operator: OperatorPlan::default(),
         }
@@ -156,6 +158,7 @@ impl RemotePlan {
             restore_time_ms: self.origin.as_ref().and_then(|origin| origin.time_ms),
             store: Some(store),
             object_bytes: self.object_bytes,
+            upload_objects_max: self.upload_objects_max,
             ..RemoteConfig::default()
         };
         config.restore = self.origin.as_ref().map(|origin| origin.cluster_id.clone());
