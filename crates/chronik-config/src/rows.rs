@@ -809,8 +809,8 @@ settings! {
         /// fewer with age, and objects are deleted from the bucket only when none of them needs them.
         "remote.checkpoint.retention.ms" remote_checkpoint_retention_ms: u64 = "86400000" in 0..=LONG;
         /// The memory for records and indexes that are read from the bucket, in bytes. The default is lowered to an eighth
-        /// of `memory.bytes`.
-        "remote.cache.bytes" remote_cache_bytes: u64 = "134217728" in 1_048_576..=LONG;
+        /// of `memory.bytes` and at most 128 MiB, or to 1/32 of it if that is more.
+        "remote.cache.bytes" remote_cache_bytes: u64 = "1073741824" in 1_048_576..=LONG;
         /// Whether topics that are not tiered are uploaded for a restore. The topic config `remote.backup.enable`
         /// overrides it.
         "log.remote.backup.enable" log_remote_backup_enable: bool = "true",

@@ -15,8 +15,8 @@ use crate::failure::Failure;
 pub(crate) trait Backend: Send + Sync + 'static {
     /// Whether dropping an operation's future ends it. A blocked system call cannot be cancelled.
     const IS_CANCELLABLE: bool;
-    /// How many reads may be in flight.
-    const READS_MAX: usize;
+    /// How many reads may be in flight, unless the caller allows more transfers.
+    const CONCURRENT_READS: usize;
 
     /// What to check if an operation times out.
     fn timeout_remedy(&self) -> String;

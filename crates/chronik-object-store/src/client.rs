@@ -24,9 +24,7 @@ use crate::{Caller, OpenError, Opened};
 /// while another serves reads.
 const WORKER_THREADS_MIN: usize = 2;
 const WORKER_THREADS_MAX: usize = 16;
-/// How many writes may be in flight.
-pub(crate) const WRITES_MAX: usize = 8;
-/// How many writes of checkpoints and owner objects may be in flight, in addition.
+/// How many writes of checkpoints and owner objects may be in flight, in addition to the uploads.
 const CONTROL_WRITES_MAX: usize = 2;
 /// How many listings and deletions may be in flight.
 const MAINTENANCE_MAX: usize = 4;
@@ -57,8 +55,9 @@ pub(crate) fn connect(
         return Err(unusable(unsupported.join("; ")));
     }
     let warnings = [unsupported, warnings].concat();
-    let cloud = Cloud::new(*provider, name, &location.path, &variables, copies, profile_keys, &warnings)
-        .map_err(unusable)?;
+    let cloud =
+        Cloud::new(*provider, (name, &location.path), &variables, copies, profile_keys, &warnings, caller)
+            .map_err(unusable)?;
     Ok(Opened {
         store: Client::start(cloud, location, caller, timeout).map_err(unusable)?,
         reader_url: location.reader_url(&variables),
@@ -85,11 +84,13 @@ struct Client<B> {
 impl<B: Backend> Client<B> {
     fn start(backend: B, location: &Location, caller: Caller, timeout: Duration) -> Result<Store, String> {
         let core_count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let writes_max = caller.transfers_max();
+        let reads_max = writes_max.max(B::CONCURRENT_READS);
         let runtime = Builder::new_multi_thread()
             .worker_threads(core_count.clamp(WORKER_THREADS_MIN, WORKER_THREADS_MAX))
             .max_blocking_threads(
-                B::READS_MAX
-                    + WRITES_MAX
+                reads_max
+                    + writes_max
                     + CONTROL_WRITES_MAX
                     + MAINTENANCE_MAX
                     + TABLE_OPERATIONS_MAX
@@ -105,8 +106,8 @@ impl<B: Backend> Client<B> {
             caller,
             timeout,
             runtime: Some(runtime),
-            reads: Arc::new(Semaphore::new(B::READS_MAX)),
-            writes: Arc::new(Semaphore::new(WRITES_MAX)),
+            reads: Arc::new(Semaphore::new(reads_max)),
+            writes: Arc::new(Semaphore::new(writes_max)),
             control_writes: Arc::new(Semaphore::new(CONTROL_WRITES_MAX)),
             maintenance: Arc::new(Semaphore::new(MAINTENANCE_MAX)),
             tables: Arc::new(Semaphore::new(TABLE_OPERATIONS_MAX)),

@@ -7,12 +7,13 @@ use chronik_client::ProxyVariables;
 use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::{Certificate, ClientOptions};
 
+use crate::Caller;
 use crate::location::Provider;
 use crate::settings::read_text;
 use crate::variables::Variables;
 
-/// How many idle connections are kept. Each has a buffer of up to 400 KiB.
-const IDLE_CONNECTIONS_MAX: usize = 16;
+/// How many idle connections are kept for each transfer that may be in flight. Each has a buffer of up to 400 KiB.
+const IDLE_CONNECTIONS_PER_TRANSFER: usize = 2;
 /// How long an idle connection is kept. S3 closes it after about 20 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -64,6 +65,7 @@ pub(crate) fn options(
     provider: Provider,
     endpoint: Option<&Endpoint>,
     variables: &Variables,
+    caller: Caller,
 ) -> Result<ClientOptions, String> {
     let is_plain = endpoint.is_some_and(|endpoint| endpoint.is_plain);
     let forbids_http = |(name, _): &(&str, &str)| name.ends_with("_ALLOW_HTTP") && !variables.is_true(name);
@@ -75,7 +77,7 @@ pub(crate) fn options(
         .with_timeout_disabled()
         // A Google key file can name an endpoint too.
         .with_allow_http(is_plain || provider == Provider::Google)
-        .with_pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+        .with_pool_max_idle_per_host(IDLE_CONNECTIONS_PER_TRANSFER * caller.transfers_max())
         .with_pool_idle_timeout(IDLE_TIMEOUT);
     let proxy = ProxyVariables::read(!is_plain, &|name| variables.get(name).map(str::to_owned));
     if variables.of(provider).any(|(name, _)| name.ends_with("_PROXY_URL")) {

@@ -52,10 +52,25 @@ pub enum OpenError {
 pub enum Caller {
     /// A node, which repeats failed operations itself. An unsupported setting is only a warning, so that a node that has
     /// passed the probe starts again after an upgrade.
-    Node,
+    Node {
+        /// How many writes may be in flight, and at least as many reads. It is at least [`TRANSFERS_MIN`].
+        transfers_max: usize,
+    },
     /// A command or the probe. It waits longer for an overloaded server, refuses unsupported settings, and changes
     /// nothing by reading or listing.
     Command,
+}
+
+/// How many writes a command or a small node may have in flight.
+pub const TRANSFERS_MIN: usize = 8;
+
+impl Caller {
+    fn transfers_max(self) -> usize {
+        match self {
+            Self::Node { transfers_max } => transfers_max,
+            Self::Command => TRANSFERS_MIN,
+        }
+    }
 }
 
 /// A bucket's client.

@@ -25,7 +25,7 @@ pub(crate) async fn retry<T, F: Attempt<T>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, Failure> {
     let mut quick = QUICK_PAUSES_MS.iter().copied();
-    let mut slow = if caller == Caller::Node { NODE_PAUSES_MS } else { COMMAND_PAUSES_MS }.iter();
+    let mut slow = if caller == Caller::Command { COMMAND_PAUSES_MS } else { NODE_PAUSES_MS }.iter();
     // The failure of an attempt that may have taken effect.
     let mut undecided = None;
     loop {

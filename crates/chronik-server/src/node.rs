@@ -145,7 +145,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let disk = disk_health.disk();
     let env = Environment { clock, open_files_max, on_panic, on_failure, telemetry };
 
-    let (store, reader_url) = remote_storage::open(&config)?.unzip();
+    let (store, reader_url) = remote_storage::open(&config, open_files_max)?.unzip();
     let Metadata { raft, replayed_to, channels, worker: metadata_worker } =
         env.open_metadata(&mut config, &disk, cluster.as_ref(), store.as_ref())?;
     let directory_watch = start_directory_watch(&config.data_dir, clock, Arc::clone(&env.on_panic))?;

@@ -27,10 +27,14 @@ pub(crate) enum RemoteStartError {
 }
 
 /// Returns the bucket's client and its URL for readers of tables, if there is one. It does not contact the bucket.
-pub(crate) fn open(config: &Config) -> Result<Option<(Store, String)>, RemoteStartError> {
+pub(crate) fn open(
+    config: &Config,
+    open_files_max: Option<u64>,
+) -> Result<Option<(Store, String)>, RemoteStartError> {
     let Some(url) = &config.remote_storage_url else { return Ok(None) };
+    let caller = Caller::Node { transfers_max: config.bucket_transfers_max(open_files_max) };
     let Opened { store, reader_url, warnings } =
-        chronik_object_store::open(url.expose(), Caller::Node).map_err(|error| unusable(config, &error))?;
+        chronik_object_store::open(url.expose(), caller).map_err(|error| unusable(config, &error))?;
     tracing::info!(name: PROGRESS, "Remote storage: {}", store.location());
     for warning in warnings {
         tracing::warn!("Remote storage ignores a setting: {warning}");

@@ -14,6 +14,7 @@ use futures_util::{StreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{Error, GetResult, ObjectStore};
 
+use crate::Caller;
 use crate::backend::{Backend, get_options, path, put_options};
 use crate::deadline::Deadline;
 use crate::failure::Failure;
@@ -40,17 +41,18 @@ impl Cloud {
     /// `path` has a slash before each part.
     pub(crate) fn new(
         provider: Provider,
-        bucket: &str,
-        path: &str,
+        (bucket, path): (&str, &str),
         variables: &Variables,
         copies: Vec<CleanCopy>,
         profile_keys: Option<Arc<ProfileKeys>>,
         warnings: &[String],
+        caller: Caller,
     ) -> Result<Self, String> {
         let endpoint = Endpoint::find(provider, variables)?;
         let explainer =
             Explainer::new(provider, bucket, endpoint.as_ref(), variables, profile_keys.as_deref(), warnings);
-        let service = Service::new(provider, bucket, endpoint.as_ref(), variables, profile_keys, &explainer)?;
+        let service =
+            Service::new(provider, bucket, endpoint.as_ref(), variables, profile_keys, &explainer, caller)?;
         let prefix = path.strip_prefix('/').map(|path| format!("{path}/")).unwrap_or_default();
         Ok(Self { service, prefix, explainer, copies })
     }
@@ -105,7 +107,7 @@ impl Cloud {
 
 impl Backend for Cloud {
     const IS_CANCELLABLE: bool = true;
-    const READS_MAX: usize = 32;
+    const CONCURRENT_READS: usize = 32;
 
     fn timeout_remedy(&self) -> String {
         self.explainer.connection_remedy()

@@ -11,6 +11,7 @@ use object_store::{CredentialProvider, ObjectStore, RetryConfig};
 
 use super::checksum::ChecksumSwitch;
 use super::errors::Explainer;
+use crate::Caller;
 use crate::http::{self, Connector, Endpoint};
 use crate::location::Provider;
 use crate::settings::ProfileKeys;
@@ -48,12 +49,13 @@ impl Service {
         variables: &Variables,
         profile_keys: Option<Arc<ProfileKeys>>,
         explainer: &Explainer,
+        caller: Caller,
     ) -> Result<Self, String> {
         let is_anonymous = variables
             .of(provider)
             .any(|(name, _)| name.ends_with("_SKIP_SIGNATURE") && variables.is_true(name));
         check_variables(provider, variables).map_err(|cause| explainer.with_ignored(&cause))?;
-        let options = http::options(provider, endpoint, variables)?;
+        let options = http::options(provider, endpoint, variables, caller)?;
         let is_plain = endpoint.is_some_and(|endpoint| endpoint.is_plain);
         // `retry` retries instead. The library would mistake a create-only write's own object for another one.
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };

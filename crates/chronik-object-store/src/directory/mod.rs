@@ -96,7 +96,7 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> Failure {
 
 impl Backend for Directory {
     const IS_CANCELLABLE: bool = false;
-    const READS_MAX: usize = 8;
+    const CONCURRENT_READS: usize = 8;
 
     fn timeout_remedy(&self) -> String {
         "check the directory's file system".to_owned()
@@ -135,7 +135,7 @@ impl Backend for Directory {
     async fn list(&self, prefix: &str, deadline: &Arc<Deadline>) -> Result<Vec<Listed>, Failure> {
         path(prefix)?;
         let (prefix, deadline) = (prefix.to_owned(), Arc::clone(deadline));
-        let sweeps = self.caller == Caller::Node;
+        let sweeps = self.caller != Caller::Command;
         self.with_root(move |root, _| {
             let mut listed = Vec::new();
             let walked = walk::walk(&root.path, &prefix, sweeps, &mut |key, file| {

@@ -14,12 +14,14 @@ use bytes::Bytes;
 use chronik_remote::{BucketError, BucketErrorKind, PutMode, Store};
 
 use crate::variables::Variables;
-use crate::{Caller, OpenError, block_on, client};
+use crate::{Caller, OpenError, TRANSFERS_MIN, block_on, client};
 
 /// The timeout of tests that do not wait for it.
 const PATIENT: Duration = Duration::from_mins(2);
 /// The timeout of tests that wait for it.
 const SHORT: Duration = Duration::from_millis(200);
+
+const SMALL_NODE: Caller = Caller::Node { transfers_max: TRANSFERS_MIN };
 
 /// A later pair replaces an earlier one.
 fn variables(pairs: &[(&str, &str)]) -> Variables {
@@ -28,7 +30,7 @@ fn variables(pairs: &[(&str, &str)]) -> Variables {
 }
 
 fn connect(url: &str, variables: &Variables, timeout: Duration) -> Result<Store, OpenError> {
-    client::connect(&url.parse().unwrap(), variables, Caller::Node, timeout).map(|opened| opened.store)
+    client::connect(&url.parse().unwrap(), variables, SMALL_NODE, timeout).map(|opened| opened.store)
 }
 
 fn put(store: &Store, key: &str, mode: PutMode) -> Result<(), BucketError> {

@@ -105,7 +105,7 @@ fn unusable_profile_stops_the_probe_but_not_a_restart() {
     ] {
         let variables = keyless(&mock, &home, &[(name, value)]);
         let refusal = crate::probe::probe_with(&location, &variables, PATIENT).unwrap_err().to_string();
-        let warnings = client::connect(&location, &variables, Caller::Node, PATIENT).unwrap().warnings;
+        let warnings = client::connect(&location, &variables, SMALL_NODE, PATIENT).unwrap().warnings;
         for text in [refusal, warnings.concat()] {
             assert!(text.contains(name) && text.contains(cause) && !text.contains("hunter2"), "{text}");
         }

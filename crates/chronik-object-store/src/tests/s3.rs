@@ -134,13 +134,32 @@ fn hung_writes_delay_neither_reads_nor_the_drop() {
     mock.take_requests();
     mock.set_faults(|request| (request.method == "PUT").then_some(Fault::Hang));
     let writes: Vec<_> = (0..100).map(|_| store.put("b", Bytes::new(), PutMode::Overwrite)).collect();
-    mock.wait_for_requests(client::WRITES_MAX);
+    mock.wait_for_requests(TRANSFERS_MIN);
     assert_eq!(block_on(store.get("a", Some(0..2))).unwrap(), "01");
     assert_eq!(keys(&store, ""), ["a"]);
-    assert_eq!(mock.take_requests().len(), client::WRITES_MAX + 2);
+    assert_eq!(mock.take_requests().len(), TRANSFERS_MIN + 2);
     drop(store);
     for write in writes {
         assert!(block_on(write).unwrap_err().message.contains("stopped"));
+    }
+}
+
+#[test]
+fn reads_and_writes_in_flight_follow_the_nodes_limit() {
+    for (transfers_max, expected) in [(TRANSFERS_MIN, [8, 32]), (48, [48, 48])] {
+        let (mock, location) = (Mock::start(), "s3://bucket".parse().unwrap());
+        mock.set_faults(|request| (!request.target.contains("list-type")).then_some(Fault::Hang));
+        let caller = Caller::Node { transfers_max };
+        let store = client::connect(&location, &mock.variables(&[]), caller, PATIENT).unwrap().store;
+        for _ in 0..60 {
+            drop((store.put("a", Bytes::new(), PutMode::Overwrite), store.get("a", None)));
+        }
+        mock.wait_for_requests(expected.iter().sum());
+        assert!(keys(&store, "").is_empty());
+        let requests = mock.take_requests();
+        let count =
+            |method| requests.iter().filter(|it| it.method == method && it.target == "/bucket/a").count();
+        assert_eq!(["PUT", "GET"].map(count), expected);
     }
 }
 

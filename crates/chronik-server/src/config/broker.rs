@@ -134,7 +134,7 @@ impl Config {
     /// Divides the files that the process may open.
     pub(crate) fn file_shares(&self, open_files_max: Option<u64>) -> FileShares {
         FileShares::of(
-            open_files_max,
+            open_files_max.map(|max| max - self.bucket_files(max)),
             self.peer_count(),
             self.replica_fetchers(),
             self.registry_port().is_some(),

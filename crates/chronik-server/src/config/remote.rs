@@ -2,7 +2,7 @@
 
 use chronik_broker::config::RemoteConfig;
 use chronik_config::{SETTINGS, SettingDef};
-use chronik_object_store::Location;
+use chronik_object_store::{Location, TRANSFERS_MIN};
 use chronik_remote::restore::parse_time;
 
 use super::load::ConfigError;
@@ -12,8 +12,12 @@ use super::options::Config;
 pub(crate) const REMOTE_URL: &str = "remote.storage.url";
 /// Kafka's setting for the same.
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
-/// How many objects a node uploads at once.
-const UPLOADS_MAX: u64 = 4;
+/// The requests in flight to the bucket, in each direction, for each whole object that uploads may hold.
+const TRANSFERS_PER_OBJECT: u64 = 2;
+/// The open files of one write and one read, if the bucket is a directory. Connections need half as many.
+const FILES_PER_TRANSFER: u64 = 4;
+/// These transfers take at most this fraction of the limit on open files.
+const TRANSFER_FILES_DIVISOR: u64 = 16;
 /// Tables take at most this fraction of `memory.bytes`.
 pub(super) const TABLE_MEMORY_DIVISOR: u64 = 8;
 
@@ -107,15 +111,29 @@ impl Config {
     /// The values that are derived for the broker. The store is added when the node opens.
     pub(super) fn remote(&self) -> RemoteConfig {
         let defaults = RemoteConfig::default();
+        let upload_bytes = self.memory().remote_uploads;
         RemoteConfig {
             restore_time_ms: self.restore_time.as_deref().and_then(|time| parse_time(time).ok()),
-            object_bytes: match self.memory().remote_uploads {
+            object_bytes: match upload_bytes / RemoteConfig::UPLOAD_OBJECTS_MIN {
                 0 => defaults.object_bytes,
-                bytes => bytes / UPLOADS_MAX,
+                bytes => bytes.min(defaults.object_bytes),
             },
+            upload_objects_max: (upload_bytes / defaults.object_bytes).max(RemoteConfig::UPLOAD_OBJECTS_MIN),
             table_memory_bytes: self.memory().total / TABLE_MEMORY_DIVISOR,
             ..defaults
         }
+    }
+
+    /// How many requests the bucket's client may have in flight in each direction.
+    pub(crate) fn bucket_transfers_max(&self, open_files_max: Option<u64>) -> usize {
+        let by_files = open_files_max.unwrap_or(u64::MAX) / TRANSFER_FILES_DIVISOR / FILES_PER_TRANSFER;
+        let count = (TRANSFERS_PER_OBJECT * self.remote().upload_objects_max).min(by_files);
+        usize::try_from(count).unwrap_or(usize::MAX).max(TRANSFERS_MIN)
+    }
+
+    /// The open files that the bucket's client needs beyond those of a small node.
+    pub(super) fn bucket_files(&self, open_files_max: u64) -> u64 {
+        (self.bucket_transfers_max(Some(open_files_max)) - TRANSFERS_MIN) as u64 * FILES_PER_TRANSFER
     }
 }
 

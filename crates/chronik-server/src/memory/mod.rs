@@ -74,14 +74,17 @@ impl MemoryShares {
     }
 
     /// Divides `total` bytes on a node with remote storage. Three other shares are halved, unless they reach their caps.
+    ///
+    /// A bucket's rate depends on the bytes in flight, so its shares grow again above 4 GiB (ADR 117).
     pub fn with_remote_storage(total: u64) -> Self {
         let halved = Self::of(total / 2);
+        let share = |divisor: u64, max: u64| (total / divisor).min(128 * MIB).max(total / 32).min(max);
         Self {
             tail_rings: halved.tail_rings,
             client_requests: halved.client_requests,
             fetch_sessions: halved.fetch_sessions,
-            remote_cache: (total / 8).min(128 * MIB),
-            remote_uploads: (total / 16).min(128 * MIB),
+            remote_cache: share(8, 1_024 * MIB),
+            remote_uploads: share(16, 4_096 * MIB),
             ..Self::of(total)
         }
     }
@@ -98,7 +101,7 @@ mod tests {
 
     #[test]
     fn shares_leave_a_third_of_the_memory_for_cluster_state() {
-        let totals = [MEMORY_BYTES_MIN, 128 * MIB, 512 * MIB, 4_096 * MIB];
+        let totals = [MEMORY_BYTES_MIN, 128 * MIB, 512 * MIB, 4_096 * MIB, 131_072 * MIB];
         for shares in
             totals.map(MemoryShares::of).into_iter().chain(totals.map(MemoryShares::with_remote_storage))
         {

@@ -64,7 +64,7 @@ fn check_node(config: &mut Config) -> Vec<Box<dyn Error>> {
             .and_then(|path| AuditWriter::check(path, &config.data_dir).err())
             .map(Box::from),
     );
-    errors.extend(remote_storage::open(config).err().map(Box::from));
+    errors.extend(remote_storage::open(config, None).err().map(Box::from));
     import.warn();
     let stored = directories.and_then(|has_log| if has_log { check_metadata(config, clock) } else { Ok(()) });
     errors.extend(stored.err().map(|error| permissions::explain(error, &config.data_dir)));

@@ -63,6 +63,27 @@ fn sequential_readers_share_a_small_cache_without_repeating_downloads() {
 }
 
 #[test]
+fn cache_of_a_large_node_has_enough_in_flight_for_a_gigabyte_per_second_and_is_rarely_locked() {
+    // A GET of 4 MiB from a slow bucket.
+    const GET_MS: u64 = 300;
+    for (cache_bytes, mb_per_s) in [(128 * MIB, 150..250), (1_024 * MIB, 1_000..1_500)] {
+        let world = World::new(cache_bytes);
+        let first = world.partition(0, 2, 128, 256 * KIB);
+        let mut readers: Vec<_> = (0..10).map(|index| (Consumer::new(0, 500), first.copy(index))).collect();
+        let mut in_flight_bytes = 0;
+        while readers.iter().any(|(consumer, _)| consumer.offset < first.head.end_offset()) {
+            for (consumer, partition) in &mut readers {
+                while consumer.offset < first.head.end_offset() && consumer.run(&world, partition) {}
+            }
+            in_flight_bytes = in_flight_bytes.max(world.in_flight().iter().map(Get::size_bytes).sum());
+            world.step(50, GET_MS);
+        }
+        assert!(mb_per_s.contains(&(in_flight_bytes / GET_MS / 1_000)), "{in_flight_bytes}");
+        assert!(world.lock_count() < 3 * downloaded_bytes(&world) / MIB, "{}", world.lock_count());
+    }
+}
+
+#[test]
 fn random_reader_gets_no_prefetch() {
     let world = World::new(8 * MIB);
     let partition = world.partition(0, 100, 1, KIB);

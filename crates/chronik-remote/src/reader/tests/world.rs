@@ -160,6 +160,16 @@ impl Partition {
         self.bucket.objects().insert(object_key(self.key, name), bytes);
     }
 
+    /// Another partition with the same objects, which share their memory.
+    pub(super) fn copy(&self, index: i32) -> Self {
+        let copy = Self { key: PartitionKey { index: PartitionIndex(index), ..self.key }, ..self.clone() };
+        for name in self.manifest.objects.iter().map(|it| &*it.name).chain([self.manifest_name()]) {
+            let bytes = self.bucket.objects()[&object_key(self.key, name)].clone();
+            copy.put(name, bytes);
+        }
+        copy
+    }
+
     pub(super) fn delete(&self, name: &str) {
         self.bucket.objects().remove(&object_key(self.key, name)).unwrap();
     }
@@ -210,15 +220,25 @@ pub(super) struct World {
     pub(super) reader: Arc<Reader>,
     bucket: Arc<ManualBucket>,
     buffer_bytes: Arc<AtomicU64>,
+    change_count: Arc<AtomicU64>,
 }
 
 impl World {
     pub(super) fn new(cache_bytes: u64) -> Self {
         let bucket = Arc::new(ManualBucket::default());
-        let now_ms = Arc::clone(&bucket.now_ms);
-        let clock = Box::new(move || MonotonicMs(now_ms.load(SeqCst)));
+        let (now_ms, change_count) = (Arc::clone(&bucket.now_ms), Arc::<AtomicU64>::default());
+        let counter = Arc::clone(&change_count);
+        let clock = Box::new(move || {
+            counter.fetch_add(1, SeqCst);
+            MonotonicMs(now_ms.load(SeqCst))
+        });
         let reader = Reader::new(Store::new(Arc::clone(&bucket) as _), clock, cache_bytes);
-        Self { reader, bucket, buffer_bytes: Arc::default() }
+        Self { reader, bucket, buffer_bytes: Arc::default(), change_count }
+    }
+
+    /// How often the reader has taken its lock: for each change, which reads the clock once, and after each GET's start.
+    pub(super) fn lock_count(&self) -> u64 {
+        self.change_count.load(SeqCst) + self.history().len() as u64
     }
 
     /// Another reader of the same objects, whose GETs complete at once.

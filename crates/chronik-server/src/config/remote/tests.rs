@@ -83,10 +83,26 @@ fn defaults_follow_the_interval_and_the_memory() {
         let mut config = with_url(properties);
         config.fit_to_memory(memory_mib * MIB);
         let remote = config.remote();
-        [config.remote_cache_bytes / MIB, remote.object_bytes / MIB]
+        [config.remote_cache_bytes / MIB, remote.object_bytes / MIB, remote.upload_objects_max]
     };
-    assert_eq!([sizes("", 8_192), sizes("", 512), sizes("", 64)], [[128, 32], [64, 8], [8, 1]]);
-    assert_eq!(sizes("remote.cache.bytes=104857600", 512), [100, 8]);
+    assert_eq!([64, 512, 4_096].map(|mib| sizes("", mib)), [[8, 1, 4], [64, 8, 4], [128, 32, 4]]);
+    assert_eq!(
+        [16, 128, 1_024].map(|gib| sizes("", gib << 10)),
+        [[512, 32, 16], [1_024, 32, 128], [1_024, 32, 128]]
+    );
+    assert_eq!(sizes("remote.cache.bytes=104857600", 512), [100, 8, 4]);
+}
+
+#[test]
+fn transfers_follow_the_memory_and_take_their_files_from_the_other_shares() {
+    let counts = |mut config: Config, memory_gib: u64, open_files_max| {
+        config.fit_to_memory((memory_gib << 10) * MIB);
+        (config.bucket_transfers_max(Some(open_files_max)), config.file_shares(Some(open_files_max)).clients)
+    };
+    let (_, clients) = counts(loaded("").unwrap(), 128, 65_536);
+    assert_eq!(counts(with_url(""), 4, 65_536), (8, clients));
+    assert_eq!(counts(with_url(""), 128, 65_536), (256, clients - 3 * (256 - 8)));
+    assert_eq!([1, 1_024].map(|max| counts(with_url(""), 128, max).0), [8, 16]);
 }
 
 #[test]
