@@ -1,6 +1,8 @@
 //! A connection's byte stream: a plain socket or TLS.
 //!
-//! Decryption and encryption use per-thread buffers, so that an idle connection owns no buffer.
+//! Decryption and encryption use per-thread buffers, so that an idle connection owns no buffer. A connection keeps one
+//! only while it has records to send or to decrypt. rustls copies each byte twice when it encrypts, and once when it
+//! decrypts. This module adds only the copy into the reader's buffer, apart from small slices and partial records.
 
 use std::cell::Cell;
 use std::fmt;
@@ -10,7 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, BytesMut};
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
@@ -20,6 +22,7 @@ use rustls::unbuffered::{
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_util::io::poll_read_buf;
 
 /// The bytes read and decrypted at a time: eight maximum-size records.
 const INCOMING_BYTES: usize = 8 * RECORD_BYTES_MAX;
@@ -27,11 +30,20 @@ const INCOMING_BYTES: usize = 8 * RECORD_BYTES_MAX;
 const RECORD_BYTES_MAX: usize = (16 << 10) + 256;
 /// The bytes encrypted and written in one system call: eight records.
 const PLAIN_BYTES_MAX: usize = 8 * (16 << 10);
+/// A smaller slice is copied to share a record with its neighbours, which costs less than a record of its own.
+const DIRECT_BYTES_MIN: usize = 8 << 10;
 
 thread_local! {
-    static INCOMING: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
+    static INCOMING: Cell<Option<BytesMut>> = const { Cell::new(None) };
     static OUTGOING: Cell<Option<Vec<u8>>> = const { Cell::new(None) };
     static GATHERED: Cell<Option<Vec<u8>>> = const { Cell::new(None) };
+}
+
+/// Counts the bytes that this module copies, for tests.
+fn copied(bytes: &[u8]) -> &[u8] {
+    #[cfg(test)]
+    tests::COPIED_BYTES.set(tests::COPIED_BYTES.get() + bytes.len());
+    bytes
 }
 
 /// A plain or encrypted connection.
@@ -110,11 +122,14 @@ impl AsyncWrite for Stream {
 
 /// A TLS connection.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent states of the input and the output")]
 pub struct TlsStream {
     socket: TcpStream,
     session: Session,
     /// Received bytes that are not decrypted yet: a partial record, or records that did not fit the caller's buffer.
     undecrypted: BytesMut,
+    /// Whether `undecrypted` is a thread's buffer.
+    has_thread_buffer: bool,
     /// Whether `undecrypted` may contain a complete record.
     may_have_record: bool,
     /// Decrypted bytes that have not been read yet.
@@ -353,6 +368,7 @@ impl TlsStream {
             socket,
             session,
             undecrypted: BytesMut::new(),
+            has_thread_buffer: false,
             // The client sends first.
             may_have_record: true,
             plain: Vec::new(),
@@ -389,7 +405,7 @@ impl TlsStream {
         loop {
             let rest = self.plain.get(self.plain_read..).unwrap_or_default();
             let taken = rest.len().min(buffer.remaining());
-            buffer.put_slice(rest.get(..taken).unwrap_or_default());
+            buffer.put_slice(copied(rest.get(..taken).unwrap_or_default()));
             self.plain_read += taken;
             if self.plain_read == self.plain.len() {
                 (self.plain, self.plain_read) = (Vec::new(), 0);
@@ -413,9 +429,8 @@ impl TlsStream {
                 cx.waker().wake_by_ref();
             }
         }
-        let mut shared = INCOMING.take().unwrap_or_else(|| vec![0; INCOMING_BYTES].into_boxed_slice());
-        let outcome = self.poll_incoming(cx, &mut shared, buffer);
-        INCOMING.set(Some(shared));
+        let outcome = self.poll_incoming(cx, buffer);
+        self.return_buffer();
         if matches!(outcome, Poll::Ready(Err(_)))
             && let Poll::Ready(Err(error)) = self.outgoing.poll_send(&mut self.socket, cx)
         {
@@ -424,39 +439,46 @@ impl TlsStream {
         outcome
     }
 
-    fn poll_incoming(
-        &mut self,
-        cx: &mut Context<'_>,
-        shared: &mut [u8],
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.may_have_record {
-            // Leftover records are decrypted in place. Otherwise, reading eight records one at a time would copy 28.
-            let mut kept = std::mem::take(&mut self.undecrypted);
-            let rest_bytes = self.decrypt(&mut kept, buffer)?.len();
-            if rest_bytes != 0 {
-                kept.advance(kept.len() - rest_bytes);
-                // A partial record may wait for a long time, and must not pin a buffer of eight records.
-                self.undecrypted = if self.may_have_record { kept } else { BytesMut::from(kept.as_ref()) };
+    fn poll_incoming(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !self.may_have_record {
+            let space_bytes = INCOMING_BYTES.saturating_sub(self.undecrypted.len());
+            if space_bytes == 0 {
+                let text = "a fragmented handshake exceeds the receive buffer";
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
             }
-            return Poll::Ready(Ok(()));
+            ready!(self.socket.poll_read_ready(cx))?;
+            let mut incoming = INCOMING.take().unwrap_or_default();
+            incoming.reserve(INCOMING_BYTES);
+            incoming.extend_from_slice(copied(&self.undecrypted));
+            (self.undecrypted, self.has_thread_buffer) = (incoming, true);
+            let mut space = (&mut self.undecrypted).limit(space_bytes);
+            if ready!(poll_read_buf(Pin::new(&mut self.socket), cx, &mut space))? == 0 {
+                // Requests carry their length, so a close without `close_notify` cannot make a truncated request look
+                // complete.
+                self.has_ended = true;
+                return Poll::Ready(Ok(()));
+            }
         }
-        let mut incoming = ReadBuf::new(shared);
-        incoming.put_slice(&self.undecrypted);
-        if incoming.remaining() == 0 {
-            let text = "a fragmented handshake exceeds the receive buffer";
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
-        }
-        ready!(Pin::new(&mut self.socket).poll_read(cx, &mut incoming))?;
-        if incoming.filled().len() == self.undecrypted.len() {
-            // Requests carry their length, so a close without `close_notify` cannot make a truncated request look
-            // complete.
-            self.has_ended = true;
-            return Poll::Ready(Ok(()));
-        }
-        self.undecrypted = BytesMut::new();
-        self.undecrypted = BytesMut::from(self.decrypt(incoming.filled_mut(), buffer)?);
+        let mut incoming = std::mem::take(&mut self.undecrypted);
+        let rest_bytes = self.decrypt(&mut incoming, buffer)?.len();
+        incoming.advance(incoming.len() - rest_bytes);
+        self.undecrypted = incoming;
         Poll::Ready(Ok(()))
+    }
+
+    /// Gives up the receive buffer, unless it holds several records. A partial record may wait for a long time.
+    fn return_buffer(&mut self) {
+        if self.may_have_record && RECORD_BYTES_MAX < self.undecrypted.len() {
+            return;
+        }
+        if std::mem::take(&mut self.has_thread_buffer) {
+            let rest = BytesMut::from(copied(&self.undecrypted));
+            let mut incoming = std::mem::replace(&mut self.undecrypted, rest);
+            incoming.clear();
+            INCOMING.set(Some(incoming));
+        } else if self.undecrypted.is_empty() {
+            self.undecrypted = BytesMut::new();
+        }
     }
 
     /// Decrypts records until `buffer` is full, and returns the remaining input.
@@ -465,8 +487,8 @@ impl TlsStream {
         let is_full = Cell::new(false);
         let mut take = |bytes: &[u8]| {
             let (now, later) = bytes.split_at(bytes.len().min(buffer.remaining()));
-            buffer.put_slice(now);
-            plain.extend_from_slice(later);
+            buffer.put_slice(copied(now));
+            plain.extend_from_slice(copied(later));
             is_full.set(buffer.remaining() == 0);
         };
         loop {
@@ -506,7 +528,6 @@ impl TlsStream {
         if self.accepted == 0 {
             let mut gathered = GATHERED.take().unwrap_or_default();
             let accepted = self.encrypt(slices, &mut gathered);
-            gathered.clear();
             GATHERED.set(Some(gathered));
             self.accepted = accepted?;
         }
@@ -514,32 +535,38 @@ impl TlsStream {
         Poll::Ready(Ok(std::mem::take(&mut self.accepted)))
     }
 
-    /// Encrypts one write's worth of data. Small slices are first combined in `gathered`, so that they share a record.
+    /// Encrypts one write's worth of data. Neighbouring small slices are first combined in `gathered`.
     fn encrypt(&mut self, slices: &[IoSlice<'_>], gathered: &mut Vec<u8>) -> io::Result<usize> {
-        let first =
-            slices.iter().find(|slice| !slice.is_empty()).and_then(|slice| slice.get(..PLAIN_BYTES_MAX));
-        let plain = if let Some(first) = first {
-            first
-        } else {
-            for slice in slices {
-                let space = PLAIN_BYTES_MAX - gathered.len();
-                gathered.extend_from_slice(slice.get(..space.min(slice.len())).unwrap_or_default());
+        let mut space_bytes = PLAIN_BYTES_MAX;
+        for run in slices.chunk_by(|one, next| one.len().max(next.len()) < DIRECT_BYTES_MIN) {
+            let plain = if let [only] = run {
+                only.get(..space_bytes).unwrap_or(only)
+            } else {
+                gathered.clear();
+                for slice in run {
+                    gathered.extend_from_slice(copied(
+                        slice.get(..space_bytes - gathered.len()).unwrap_or(slice),
+                    ));
+                }
+                gathered.as_slice()
+            };
+            if !plain.is_empty() {
+                self.queue_output(Output::Data(plain))?;
             }
-            gathered.as_slice()
-        };
-        if !plain.is_empty() {
-            self.queue_output(Output::Data(plain))?;
+            space_bytes -= plain.len();
         }
-        Ok(plain.len())
+        Ok(PLAIN_BYTES_MAX - space_bytes)
     }
 
-    /// Encrypts `output` and appends them to the output. Pending input that blocks this is decrypted first.
+    /// Encrypts `output`, and appends it to the outgoing records.
     fn queue_output(&mut self, output: Output<'_>) -> io::Result<()> {
-        let mut undecrypted = std::mem::take(&mut self.undecrypted);
+        // The session has not seen the records after the last one that was read, and would decrypt them first. It may
+        // refer to any other input, which is the start of a handshake message.
+        let seen: &mut [u8] = if self.may_have_record { &mut [] } else { &mut self.undecrypted };
         let mut done = 0;
         let outcome = loop {
-            let rest = undecrypted.get_mut(done..).unwrap_or_default();
-            let mut take = |bytes: &[u8]| self.plain.extend_from_slice(bytes);
+            let rest = seen.get_mut(done..).unwrap_or_default();
+            let mut take = |bytes: &[u8]| self.plain.extend_from_slice(copied(bytes));
             let (step_done, outcome) = self.session.step(rest, &mut self.outgoing, output, &mut take);
             done += step_done;
             match outcome {
@@ -550,8 +577,7 @@ impl TlsStream {
                 Err(error) => break Err(error),
             }
         };
-        undecrypted.advance(done.min(undecrypted.len()));
-        self.undecrypted = undecrypted;
+        self.undecrypted.advance(done.min(self.undecrypted.len()));
         if outcome.is_err() {
             (self.has_ended, self.has_sent_close_notify) = (true, true);
         }
@@ -578,3 +604,6 @@ impl Drop for TlsStream {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
