@@ -441,8 +441,9 @@ settings! {
         /// replication. All growth together is limited to 1/32 of `memory.bytes`.
         "replica.fetch.response.max.bytes" replica_fetch_response_max_bytes: i32 = "10485760" in 1..=INT;
         /// The number of fetchers that replicate from each leader in parallel. Each has its own connections and an
-        /// even share of the partitions. A value above 16 counts as 16.
-        "num.replica.fetchers" num_replica_fetchers: Option<usize> = "" in 1..=INT, shown "half of `num.network.threads`, from 2 to 4" => Dynamic;
+        /// even share of the partitions. Unless this is set, the default is a maximum: a follower starts with one fetcher
+        /// per leader, and uses more while they are busy. A value above 16 counts as 16.
+        "num.replica.fetchers" num_replica_fetchers: Option<usize> = "" in 1..=INT, shown "half of `num.network.threads`, from 2 to 16" => Dynamic;
         /// How long a follower waits for an unresponsive leader, beyond `replica.fetch.wait.max.ms`, before it
         /// reconnects, in milliseconds. An unreachable host is detected within a few seconds regardless.
         "replica.socket.timeout.ms" replica_socket_timeout_ms: u64 = "30000" in 1..=INT;

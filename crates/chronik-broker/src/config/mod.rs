@@ -60,6 +60,7 @@ pub struct KraftConfig {
 
 /// The settings of a broker, and what the process derives from them or finds at startup.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a config")]
 pub struct BrokerConfig {
     /// The settings at startup.
     pub settings: Arc<Settings>,
@@ -108,6 +109,10 @@ pub struct BrokerConfig {
     pub replica_fetch_growth_bytes_max: Option<u64>,
     /// `num.replica.fetchers`: the number of parallel fetchers per leader.
     pub replica_fetchers: u8,
+    /// Whether `replica_fetchers` is only the maximum, and each leader gets as many fetchers as its load requires.
+    pub replica_fetchers_follow_load: bool,
+    /// The bytes that one fetcher is assumed to replicate per millisecond, at most.
+    pub replica_fetcher_bytes_per_ms: u64,
     /// How long a new node must be active before it gets replicas, in milliseconds.
     pub settling_ms: u64,
     /// The interval between the probes of each other broker, in milliseconds.
@@ -171,6 +176,9 @@ impl Default for BrokerConfig {
             replica_fetch_max_bytes_grows: true,
             replica_fetch_growth_bytes_max: Some(64 << 20),
             replica_fetchers: 1,
+            replica_fetchers_follow_load: false,
+            // A GB takes the leader and the follower 2.1 s together.
+            replica_fetcher_bytes_per_ms: 470_000,
             settling_ms: 60_000,
             probe_interval_ms: 1_000,
             standing_period_ms: 30_000,

@@ -4,6 +4,7 @@
 //! partitions' locks, and then sends the next request.
 
 mod first_records;
+mod moves;
 mod response;
 mod sync_wait;
 
@@ -15,6 +16,7 @@ use chronik_replication::{FetchPosition, Fetcher};
 use chronik_types::{MonotonicMs, Now};
 
 use super::request::{Bounds, encode};
+use super::spread::Load;
 use super::throttle::{Rates, response_bytes_max};
 use super::window::Window;
 use super::{Channel, ChannelKind, Key, ReplicaFetchers};
@@ -49,11 +51,15 @@ pub(super) struct ChannelState {
     unconfirmed: BTreeSet<Key>,
     /// The records of held partitions that wait for the sync of their topic id.
     first_records: BTreeMap<Key, FirstRecords>,
+    /// The partitions that move to another fetcher before the next request, with its number.
+    leaving: BTreeMap<Key, u8>,
     /// When a partition was last held for a disk sync.
     held_at: MonotonicMs,
     /// Until when the next request waits for the held partitions.
     linger_until: MonotonicMs,
     window: Window,
+    /// The work in the current period.
+    load: Option<Load>,
     /// How often a partition was examined for a response.
     visit_count: u64,
     /// When the last request was sent.
@@ -128,6 +134,7 @@ impl ChannelState {
         self.not_gaining.remove(key);
         self.unconfirmed.remove(key);
         self.first_records.remove(key);
+        self.leaving.remove(key);
         let position = self.fetcher.position(key);
         self.fetcher.stop(key);
         position
@@ -174,6 +181,7 @@ impl ReplicaFetchers {
         if self.cluster.is_stopping() {
             return;
         }
+        self.move_leaving(now, channel);
         if channel.kind == ChannelKind::Main {
             self.promote_caught_up(channel);
         }
@@ -183,6 +191,7 @@ impl ReplicaFetchers {
         }
         if state.fetcher.is_empty() {
             self.windows.reset(&mut state.window);
+            state.load = None;
             return;
         }
         let leader = channel.leader.node;
@@ -257,7 +266,8 @@ impl ReplicaFetchers {
 
     /// Returns a channel's response limit before its window grows.
     fn initial_response_bytes(&self, channel: &Channel) -> u64 {
-        let count = if channel.kind == ChannelKind::InitialSync { 1 } else { self.fetcher_count() };
+        let count =
+            if channel.kind == ChannelKind::InitialSync { 1 } else { self.fetcher_count(&channel.leader) };
         self.windows.initial_response_bytes(count)
     }
 
@@ -280,8 +290,10 @@ impl ReplicaFetchers {
     ) -> bool {
         let is_held = from.fetcher.is_held(&key);
         let first_records = from.first_records.remove_entry(&key);
+        let leaving = from.leaving.remove_entry(&key);
         let Some(position) = from.stop(&key) else { return false };
         next_state.follow(key, position);
+        next_state.leaving.extend(leaving);
         if is_held {
             next_state.first_records.extend(first_records);
             self.hold_while_syncing(next, next_state, key);
@@ -302,6 +314,7 @@ impl ReplicaFetchers {
         // If its last partitions were held, the catch-up channel has no request whose response would do this.
         if from.fetcher.is_empty() && !from.fetcher.is_in_flight() {
             self.windows.reset(&mut from.window);
+            from.load = None;
         }
     }
 

@@ -1,7 +1,8 @@
 //! The fetch channels to one leader, and the assignment of partitions to fetchers.
 //!
-//! Each of the `num.replica.fetchers` fetchers has a catch-up channel and a main channel. All share one initial sync
-//! channel. Channels are locked in the order in which partitions pass through them: initial sync, catch-up, main.
+//! Each fetcher has a catch-up channel and a main channel. All share one initial sync channel. Channels are locked in the
+//! order in which partitions pass through them: initial sync, catch-up, main. Only the holder of `followed` locks the
+//! channels of two fetchers.
 //!
 //! Mirrors have a fetcher of their own, so that local producers do not wait for the large responses of a link's catch-up.
 
@@ -10,12 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use chronik_metadata::{ConfigResource, MetadataImage};
-use chronik_replication::FetchPosition;
-use chronik_types::NodeId;
+use chronik_types::{NodeId, Now};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::ReplicaFetchers;
 use super::channel::ChannelState;
-use super::{Key, ReplicaFetchers};
+use super::spread::Spread;
+use crate::config::BrokerConfig;
 use crate::peer::{PeerChannel, REPLICA_FETCHERS_MAX};
 
 const NUM_REPLICA_FETCHERS: &str = "num.replica.fetchers";
@@ -38,6 +40,8 @@ pub(super) struct LeaderChannels {
     /// Whether a fetch has failed since the last one succeeded.
     pub(super) has_failed: AtomicBool,
     assigned_count: AtomicUsize,
+    /// No other lock is taken under this one.
+    spread: Mutex<Spread>,
     initial_sync: Mutex<ChannelState>,
     catch_up: [Mutex<ChannelState>; MIRROR_FETCHER as usize + 1],
     main: [Mutex<ChannelState>; MIRROR_FETCHER as usize + 1],
@@ -50,6 +54,7 @@ impl LeaderChannels {
             partition_count: AtomicUsize::new(0),
             has_failed: AtomicBool::new(false),
             assigned_count: AtomicUsize::new(0),
+            spread: Mutex::default(),
             initial_sync: Mutex::default(),
             catch_up: Default::default(),
             main: Default::default(),
@@ -75,7 +80,7 @@ impl LeaderChannels {
         (0..=MIRROR_FETCHER).flat_map(of_fetcher).chain([self.channel(ChannelKind::InitialSync, 0)])
     }
 
-    fn channel(self: &Arc<Self>, kind: ChannelKind, fetcher: u8) -> Channel {
+    pub(super) fn channel(self: &Arc<Self>, kind: ChannelKind, fetcher: u8) -> Channel {
         Channel { leader: Arc::clone(self), kind, fetcher }
     }
 }
@@ -86,7 +91,7 @@ pub(super) struct Channel {
     pub(super) leader: Arc<LeaderChannels>,
     pub(super) kind: ChannelKind,
     /// At most [`MIRROR_FETCHER`].
-    fetcher: u8,
+    pub(super) fetcher: u8,
 }
 
 impl Channel {
@@ -112,48 +117,99 @@ impl Channel {
         }
     }
 
-    /// Removes a partition from this fetcher's catch-up and main channels, and returns its position.
-    pub(super) fn remove_from_fetcher(&self, key: &Key) -> Option<FetchPosition> {
+    /// Whether this channel's partitions are spread over the leader's fetchers.
+    pub(super) fn is_spread(&self) -> bool {
+        self.kind != ChannelKind::InitialSync && self.fetcher != MIRROR_FETCHER
+    }
+
+    /// Calls `visit` for this fetcher's catch-up and main channels.
+    pub(super) fn visit_fetcher(&self, mut visit: impl FnMut(&mut ChannelState)) {
         let channels = [ChannelKind::CatchUp, ChannelKind::Main].map(|kind| self.sibling(kind));
         // Lock both together, or a partition that is moving between them could be missed in both.
-        let [mut catch_up, mut main] = channels.each_ref().map(Self::lock);
-        catch_up.stop(key).or_else(|| main.stop(key))
+        for state in &mut channels.each_ref().map(Self::lock) {
+            visit(state);
+        }
     }
 }
 
+/// Returns the number of fetchers that the operator has set, or 0.
+pub(super) fn fixed_fetcher_count(config: &BrokerConfig, dynamic: Option<u32>) -> u8 {
+    let dynamic = dynamic.map(|count| u8::try_from(count).unwrap_or(u8::MAX));
+    let count = dynamic.or((!config.replica_fetchers_follow_load).then_some(config.replica_fetchers));
+    count.map_or(0, |count| count.clamp(1, REPLICA_FETCHERS_MAX))
+}
+
 impl ReplicaFetchers {
-    /// Returns the number of fetchers per leader.
-    pub(super) fn fetcher_count(&self) -> u8 {
-        self.fetcher_count.load(Ordering::Relaxed)
+    /// Returns the number of fetchers over which a leader's partitions are spread.
+    pub(super) fn fetcher_count(&self, leader: &LeaderChannels) -> u8 {
+        match self.fixed_fetcher_count.load(Ordering::Relaxed) {
+            0 => leader.spread.lock().count(),
+            count => count,
+        }
     }
 
     /// Spreads all partitions again if `num.replica.fetchers` has changed. Returns the leaders to fetch from.
-    pub(super) fn update_fetcher_count(self: &Arc<Self>, image: &MetadataImage) -> BTreeSet<NodeId> {
+    pub(super) fn update_fetcher_count(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
         let resources = [ConfigResource::Broker(self.cluster.node_id()), ConfigResource::BrokerDefault];
         let dynamic = resources
             .iter()
             .find_map(|resource| image.config(resource, NUM_REPLICA_FETCHERS)?.trim().parse::<u32>().ok());
-        let count = dynamic
-            .map_or(self.cluster.config.replica_fetchers, |count| u8::try_from(count).unwrap_or(u8::MAX));
-        let count = count.clamp(1, REPLICA_FETCHERS_MAX);
-        let mut leaders = BTreeSet::new();
-        if self.fetcher_count.swap(count, Ordering::Relaxed) == count {
-            return leaders;
+        let count = fixed_fetcher_count(&self.cluster.config, dynamic);
+        if self.fixed_fetcher_count.swap(count, Ordering::Relaxed) == count {
+            return BTreeSet::new();
         }
+        let leaders = self.leaders.lock().clone();
+        for leader in leaders.values() {
+            self.reassign(leader);
+        }
+        leaders.into_keys().collect()
+    }
+
+    /// Lets `change` adapt a leader's number of fetchers, unless the operator has set it. No channel may be locked.
+    pub(super) fn change_spread(
+        self: &Arc<Self>,
+        now: Now,
+        channel: &Channel,
+        change: impl FnOnce(&mut Spread),
+    ) {
+        if !channel.is_spread() || self.fixed_fetcher_count.load(Ordering::Relaxed) != 0 {
+            return;
+        }
+        let mut spread = channel.leader.spread.lock();
+        let old_count = spread.count();
+        change(&mut spread);
+        let count = spread.count();
+        drop(spread);
+        if count != old_count {
+            tracing::debug!(
+                "the fetchers for broker {} change from {old_count} to {count}",
+                channel.leader.node
+            );
+            self.reassign(&channel.leader);
+            for channel in channel.leader.all() {
+                self.send_next(now, &channel);
+            }
+        }
+    }
+
+    /// Assigns a leader's partitions to its fetchers again. Each moves before its channel's next request.
+    fn reassign(&self, leader: &Arc<LeaderChannels>) {
+        // A partition that is being followed is not in its channel yet.
         let _blocked = self.blocked.lock();
+        let count = self.fetcher_count(leader);
+        leader.assigned_count.store(0, Ordering::Relaxed);
         for (key, followed) in self.followed.lock().iter_mut() {
-            if followed.catch_up.fetcher == MIRROR_FETCHER {
+            if followed.catch_up.leader.node != leader.node || !followed.catch_up.is_spread() {
                 continue;
             }
-            let next = followed.catch_up.leader.assign(count);
-            if next.fetcher != followed.catch_up.fetcher
-                && let Some(position) = followed.catch_up.remove_from_fetcher(key)
-            {
-                self.follow_in(image, &next, *key, position);
-                leaders.insert(next.leader.node);
+            let next = leader.assign(count);
+            let leaves_for = (next.fetcher != followed.catch_up.fetcher).then_some(next.fetcher);
+            let mut is_fetched = false;
+            followed.catch_up.visit_fetcher(|state| is_fetched |= state.set_leaving(*key, leaves_for));
+            if !is_fetched {
+                // It gets there after its initial sync.
+                followed.catch_up = next;
             }
-            followed.catch_up = next;
         }
-        leaders
     }
 }

@@ -15,6 +15,7 @@ mod leader_channels;
 mod paths;
 mod repair;
 mod request;
+mod spread;
 mod sync_queue;
 mod throttle;
 mod unreachable;
@@ -31,7 +32,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::partitions::Partitions;
-use crate::peer::{PeerClient, REPLICA_FETCHERS_MAX};
+use crate::peer::PeerClient;
 use crate::timers::Expire;
 
 pub use bounds::{BoundsCallback, PartitionBounds};
@@ -42,7 +43,7 @@ pub(crate) use compacted_offsets::{COMPACTED_OFFSET, metadata_stamp};
 pub(crate) use confirmations::{Confirmations, ConfirmedEpochs};
 use headroom::Headroom;
 use initial_syncs::InitialSyncs;
-use leader_channels::{Channel, ChannelKind, LeaderChannels};
+use leader_channels::{Channel, ChannelKind, LeaderChannels, fixed_fetcher_count};
 use paths::{Paths, ReplicationDelays};
 pub(crate) use repair::Repairs;
 pub(crate) use request::ANY_REPLICA_READER;
@@ -65,7 +66,7 @@ const CHECK_MS_MAX: u64 = 1_000;
 
 /// A partition that is fetched, or queued for its initial sync.
 struct Followed {
-    /// The catch-up channel of its leader and fetcher.
+    /// The catch-up channel of its leader, and of the fetcher that has it now.
     catch_up: Channel,
     leader_epoch: LeaderEpoch,
 }
@@ -85,7 +86,8 @@ pub struct ReplicaFetchers {
     /// This lock is also held while a partition's leader is chosen, so that the newest image wins.
     blocked: Mutex<BTreeSet<Key>>,
     leaders: Mutex<BTreeMap<NodeId, Arc<LeaderChannels>>>,
-    fetcher_count: AtomicU8,
+    /// `num.replica.fetchers`, or 0 if the number follows each leader's load.
+    fixed_fetcher_count: AtomicU8,
     pub(crate) windows: Arc<Windows>,
     /// The size of the records that wait for the sync of a topic id.
     first_records_bytes: Arc<AtomicUsize>,
@@ -102,7 +104,7 @@ impl ReplicaFetchers {
         let cluster = Arc::clone(&partitions.cluster);
         Self {
             repairs: Repairs::new(&partitions.logs, (&*cluster.config).into()),
-            fetcher_count: AtomicU8::new(cluster.config.replica_fetchers.clamp(1, REPLICA_FETCHERS_MAX)),
+            fixed_fetcher_count: AtomicU8::new(fixed_fetcher_count(&cluster.config, None)),
             windows: Arc::new(Windows::new(&cluster.config)),
             first_records_bytes: Arc::default(),
             cluster,
@@ -131,7 +133,7 @@ impl ReplicaFetchers {
         let channels =
             Arc::clone(self.leaders.lock().entry(leader).or_insert_with(|| LeaderChannels::new(leader)));
         let catch_up =
-            if is_mirror { channels.assign_mirror() } else { channels.assign(self.fetcher_count()) };
+            if is_mirror { channels.assign_mirror() } else { channels.assign(self.fetcher_count(&channels)) };
         catch_up.leader.partition_count.fetch_add(1, Ordering::Relaxed);
         self.followed.lock().insert(key, Followed { catch_up: catch_up.clone(), leader_epoch });
         catch_up
@@ -142,7 +144,9 @@ impl ReplicaFetchers {
         let Some(Followed { catch_up, .. }) = self.followed.lock().remove(key) else { return };
         catch_up.leader.partition_count.fetch_sub(1, Ordering::Relaxed);
         catch_up.sibling(ChannelKind::InitialSync).lock().stop(key);
-        catch_up.remove_from_fetcher(key);
+        catch_up.visit_fetcher(|state| {
+            state.stop(key);
+        });
         self.initial_syncs.leave(key);
     }
 

@@ -109,6 +109,13 @@ impl Windows {
         response_bytes <= self.partition_bytes.min(self.response_bytes).min(SHARE_BYTES_MIN) / 4
     }
 
+    /// Returns how long a round kept its channel from fetching more. That includes the wait if the response has filled a
+    /// limit that cannot grow.
+    pub(super) fn busy_ms(&self, round: Round) -> u64 {
+        let is_full = self.free_bytes.is_none() && self.response_bytes / 2 < round.response_bytes;
+        round.total_ms.saturating_sub(if is_full { 0 } else { round.wait_ms })
+    }
+
     /// Grows or shrinks a window after a round.
     pub(crate) fn adapt(&self, now: MonotonicMs, window: &mut Window, initial_bytes: u64, round: Round) {
         if !self.is_partition_fixed {

@@ -1,7 +1,6 @@
 //! The cost and concurrency of replica fetches: idle partitions, parallel fetchers, the window and disk syncs.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,6 +25,8 @@ use super::offload::DiskThreads;
 use crate::node::Task;
 use crate::{BrokerConfig, PeerCallback, PeerChannel, PeerClient};
 
+mod spread;
+
 const BUSY: TopicId = TopicId(20);
 const OTHER: TopicId = TopicId(21);
 const MAIN: PeerChannel = PeerChannel::Main(0);
@@ -36,6 +37,8 @@ struct Session {
     partitions: BTreeMap<(TopicId, i32), FetchPartition>,
     request: FetchRequest,
     done: Option<PeerCallback>,
+    request_count: usize,
+    transfer_ms: u64,
 }
 
 /// Broker 2, which keeps fetch sessions and responds when a test says so.
@@ -54,6 +57,10 @@ impl PeerClient for MockLeader {
         let mut sessions = self.0.lock();
         let session = sessions.entry(channel).or_default();
         session.request = decode_fetch(&frame);
+        session.request_count += 1;
+        if session.request.session_epoch == 0 {
+            session.partitions.clear();
+        }
         for topic in &session.request.topics {
             session.partitions.extend(
                 topic.partitions.iter().map(|fetch| ((topic.topic_id, fetch.partition), fetch.clone())),
@@ -66,11 +73,21 @@ impl PeerClient for MockLeader {
         }
         assert!(session.done.replace(done).is_none(), "each channel has at most one request in flight");
     }
+
+    fn transfer_ms(&self, _to: NodeId, channel: PeerChannel) -> u64 {
+        self.0.lock()[&channel].transfer_ms
+    }
 }
 
 impl MockLeader {
     /// Responds with `data` for each of these partitions, if a request is in flight.
-    fn respond(&self, channel: PeerChannel, topic_id: TopicId, indexes: Range<i32>, data: &PartitionData) {
+    fn respond(
+        &self,
+        channel: PeerChannel,
+        topic_id: TopicId,
+        indexes: impl Iterator<Item = i32>,
+        data: &PartitionData,
+    ) {
         let Some(done) = self.0.lock().get_mut(&channel).and_then(|session| session.done.take()) else {
             return;
         };

@@ -91,6 +91,7 @@ impl Config {
             replica_fetch_max_bytes_grows: !self.values.is_set("replica.fetch.max.bytes"),
             replica_fetch_growth_bytes_max: self.replica_fetch_growth_bytes_max(),
             replica_fetchers: self.replica_fetchers(),
+            replica_fetchers_follow_load: self.num_replica_fetchers.is_none(),
             security: self.security_config(),
             remote: self.remote(),
             topic_values: self.topic_values(),

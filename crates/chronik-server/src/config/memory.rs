@@ -13,10 +13,8 @@ use crate::os::system::core_count;
 /// Full-size responses in flight from one leader: one each for in-sync partitions, lagging partitions and reassignments.
 const FETCHES_PER_LEADER: u64 = 3;
 
-/// The range of the default of `num.replica.fetchers`. Each fetcher keeps a fetch session in use, and the oldest leaders
-/// of a mixed-version cluster keep four per follower.
+/// Even the smallest node may use this many fetchers per leader, so that one receives while another appends.
 const DEFAULT_FETCHERS_MIN: usize = 2;
-const DEFAULT_FETCHERS_MAX: usize = 4;
 
 /// A cleaner thread needs more than 1 MiB, as in Kafka.
 const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 2 * MIB;
@@ -58,10 +56,10 @@ impl Config {
 
     /// The default of `num.replica.fetchers`. Replication has as many threads as the network, for two or more leaders.
     pub(super) fn default_replica_fetchers(&self) -> usize {
-        (self.network_threads() / 2).clamp(DEFAULT_FETCHERS_MIN, DEFAULT_FETCHERS_MAX)
+        (self.network_threads() / 2).clamp(DEFAULT_FETCHERS_MIN, REPLICA_FETCHERS_MAX.into())
     }
 
-    /// The number of fetchers per leader at startup.
+    /// The most fetchers per leader at startup.
     pub(crate) fn replica_fetchers(&self) -> u8 {
         let count = self.num_replica_fetchers.unwrap_or_else(|| self.default_replica_fetchers());
         u8::try_from(count).unwrap_or(u8::MAX).min(REPLICA_FETCHERS_MAX)
@@ -240,11 +238,16 @@ mod tests {
         let broker = |flag| fitted(&[flag], 512 * MIB).broker(9092);
         let flags = [
             "--num-network-threads=1",
+            "--num-network-threads=32",
             "--num-network-threads=64",
             "--num-replica-fetchers=1",
             "--num-replica-fetchers=999",
         ];
-        assert_eq!(flags.map(|flag| broker(flag).replica_fetchers), [2, 4, 1, 16]);
+        assert_eq!(flags.map(|flag| broker(flag).replica_fetchers), [2, 16, 16, 1, 16]);
+        assert_eq!(
+            flags.map(|flag| broker(flag).replica_fetchers_follow_load),
+            [true, true, true, false, false]
+        );
         let limited = ["--replica-fetch-max-bytes=9", "--replica-fetch-response-max-bytes=9"].map(broker);
         let growth = limited
             .map(|config| (config.replica_fetch_max_bytes_grows, config.replica_fetch_growth_bytes_max));

@@ -498,7 +498,10 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         disk_id: disk_id(id),
         cluster_nodes: cluster_nodes.collect(),
         default_address: (first_host(id), 9_092),
-        replica_fetchers: if id.get() % 2 == 0 { 1 } else { 2 },
+        replica_fetchers: if id.get() % 3 == 0 { 2 } else { 4 },
+        replica_fetchers_follow_load: id.get() % 3 != 0,
+        // Small, so that partitions move between fetchers.
+        replica_fetcher_bytes_per_ms: if id.get() % 3 == 1 { 4 } else { 32 },
         topic_values,
         probe_interval_ms: plan.probe_interval_ms,
         standing_period_ms: plan.standing_period_ms,

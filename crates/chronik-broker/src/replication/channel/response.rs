@@ -11,11 +11,15 @@ use chronik_types::{ErrorCode, Now, PartitionIndex};
 
 use super::first_records::FirstRecords;
 use crate::partition::{Applied, LeaderResponse, Partition};
-use crate::peer::PeerError;
+use crate::peer::{PeerError, REPLICA_FETCHERS_MAX};
 use crate::replication::initial_syncs::estimate_missing_bytes;
 use crate::replication::request::{DecodedResponse, decode, to_leader_response};
+use crate::replication::spread::Load;
 use crate::replication::window::Round;
 use crate::replication::{Channel, ChannelKind, ReplicaFetchers};
+
+/// A fetcher is given up after this many failures in a row. The first may only show that an unused connection was closed.
+const FAILURES_MAX: u32 = 2;
 
 impl ReplicaFetchers {
     /// Handles the outcome of a request, and sends the next one.
@@ -54,12 +58,17 @@ impl ReplicaFetchers {
         self.send_next(now, channel);
     }
 
-    fn on_failure(&self, now: Now, channel: &Channel, reason: String) {
+    fn on_failure(self: &Arc<Self>, now: Now, channel: &Channel, reason: String) {
         self.unreachable.failed(now.monotonic, channel.leader.node, reason);
         channel.leader.has_failed.store(true, Ordering::Release);
         let mut state = channel.lock();
         state.failed(now.monotonic);
         self.windows.reset(&mut state.window);
+        let has_failed_again = FAILURES_MAX <= state.failure_count;
+        drop(state);
+        if has_failed_again {
+            self.change_spread(now, channel, |spread| spread.give_up(now.monotonic, channel.fetcher));
+        }
     }
 
     fn on_success(self: &Arc<Self>, now: Now, channel: &Channel, decoded: DecodedResponse) {
@@ -86,7 +95,19 @@ impl ReplicaFetchers {
         if channel.kind == ChannelKind::Main {
             state.linger_for_syncs(applied_at, now.monotonic);
         }
+        let requested_at = state.requested_at;
+        state.load.get_or_insert(Load::new(requested_at)).add(self.windows.busy_ms(round), response_bytes);
+        let load = state.load.take_if(|load| load.is_complete(applied_at));
+        let config = &self.cluster.config;
+        // More fetchers are of no use to a single partition.
+        let count_max =
+            if 1 < state.fetcher.len() { config.replica_fetchers.min(REPLICA_FETCHERS_MAX) } else { 1 };
         drop(state);
+        if let Some(load) = load {
+            self.change_spread(self.cluster.clock.now(), channel, |spread| {
+                spread.adapt(applied_at, load, config.replica_fetcher_bytes_per_ms, count_max);
+            });
+        }
         if channel.leader.has_failed.swap(false, Ordering::AcqRel)
             && let Some(lasted_ms) = self.unreachable.succeeded(now.monotonic, leader)
         {

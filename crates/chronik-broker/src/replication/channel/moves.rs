@@ -1,0 +1,60 @@
+//! Moves partitions from one fetcher to another (ADR 119).
+//!
+//! A partition leaves a channel only between a response and the next request. So that channel has applied all that it
+//! has asked for, and the other fetcher's first request carries the acknowledgement. The partition enters through the
+//! catch-up channel, because a request of the main channel may be parked.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_types::Now;
+
+use super::ChannelState;
+use crate::replication::{Channel, ChannelKind, Key, ReplicaFetchers};
+
+impl ChannelState {
+    /// Sets the fetcher to which a partition moves, if any. Returns false if this channel does not have the partition.
+    pub(in crate::replication) fn set_leaving(&mut self, key: Key, fetcher: Option<u8>) -> bool {
+        let is_here = self.fetcher.position(&key).is_some();
+        match fetcher.filter(|_| is_here) {
+            Some(fetcher) => self.leaving.insert(key, fetcher),
+            None => self.leaving.remove(&key),
+        };
+        is_here
+    }
+
+    fn can_move(&self) -> bool {
+        !self.leaving.is_empty() && !self.fetcher.is_in_flight()
+    }
+}
+
+impl ReplicaFetchers {
+    /// Moves the partitions that are assigned to other fetchers, unless the channel has a request in flight.
+    pub(super) fn move_leaving(self: &Arc<Self>, now: Now, channel: &Channel) {
+        if !channel.lock().can_move() {
+            return;
+        }
+        let mut followed = self.followed.lock();
+        let mut from = channel.lock();
+        if !from.can_move() {
+            return;
+        }
+        let mut fetchers = BTreeSet::new();
+        for (key, fetcher) in std::mem::take(&mut from.leaving) {
+            // A partition that is being stopped is looked for on its present fetcher.
+            let Some(followed) = followed.get_mut(&key) else { continue };
+            let next = channel.leader.channel(ChannelKind::CatchUp, fetcher);
+            let mut to = next.lock();
+            let (behind, throttled) = (from.behind.take(&key), from.throttled.remove_entry(&key));
+            self.transfer(key, &mut from, &next, &mut to);
+            to.behind.extend(behind);
+            to.throttled.extend(throttled);
+            followed.catch_up = next.clone();
+            fetchers.insert(fetcher);
+        }
+        drop((from, followed));
+        for fetcher in fetchers {
+            self.send_next(now, &channel.leader.channel(ChannelKind::CatchUp, fetcher));
+        }
+    }
+}
