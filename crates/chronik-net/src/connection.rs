@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::admission_queue::{AdmissionQueue, QueuedConnection};
-use crate::blocking::Watched;
+use crate::blocking::{self, Watched};
 use crate::budget::Admission;
 use crate::budgets::{Budgets, Peer};
 use crate::clock::Clock;
@@ -53,6 +53,9 @@ const SASL_AUTHENTICATE: i16 = 36;
 
 /// The authentication timeout is extended to this time for as long as the broker owes the client a response.
 const NEXT_SASL_REQUEST: Duration = Duration::from_secs(1);
+
+/// Receiving or sending this many bytes takes about as long as waking another worker.
+const LARGE_TURN_BYTES: u64 = 64 * 1024;
 
 /// The state that all connections share.
 pub(crate) struct Shared {
@@ -400,6 +403,10 @@ impl Task {
             let collected = self.collect();
             if self.unauthenticated.is_some() {
                 self.poll_authentication(cx)?;
+            }
+            let received_bytes = turn.bytes + self.receiver.frame.as_ref().map_or(0, |frame| frame.length);
+            if LARGE_TURN_BYTES <= self.sender.queued_bytes().max(received_bytes as u64) {
+                blocking::large();
             }
             let sent = self.poll_send(cx)?;
             self.check_end()?;
