@@ -3,6 +3,8 @@
 //! One fetcher answers a Produce to many partitions with one fetch, but uses one core at most. So the count doubles if a
 //! channel is busy, and halves once no channel has needed it for [`MERGE_AFTER_MS`].
 
+use std::ops::RangeInclusive;
+
 use chronik_types::MonotonicMs;
 
 /// A channel's load is measured over at least this time.
@@ -13,8 +15,9 @@ const BUSY_DIVISOR: u64 = 2;
 const NEEDED_DIVISOR: u64 = 8;
 /// Longer than the pauses of a bursty producer.
 const MERGE_AFTER_MS: u64 = 5_000;
-/// The count does not grow for this long after a fetcher has failed.
-const RETRY_AFTER_MS: u64 = 5_000;
+/// The count does not grow for this long after a fetcher has failed. Each attempt delays producers, so the time doubles
+/// while the failures follow each other within its maximum.
+const RETRY_AFTER_MS: RangeInclusive<u64> = 5_000..=300_000;
 
 /// The work of one channel in one period.
 #[derive(Clone, Copy, Debug)]
@@ -53,11 +56,13 @@ pub(super) struct Spread {
     /// A period that began earlier does not raise the count, because it may have measured a smaller one.
     grows_from: MonotonicMs,
     needed_at: MonotonicMs,
+    /// When the wait after the last failure ends, and its length.
+    retry: Option<(MonotonicMs, u64)>,
 }
 
 impl Default for Spread {
     fn default() -> Self {
-        Self { count: 1, grows_from: MonotonicMs(0), needed_at: MonotonicMs(0) }
+        Self { count: 1, grows_from: MonotonicMs(0), needed_at: MonotonicMs(0), retry: None }
     }
 }
 
@@ -81,8 +86,17 @@ impl Spread {
 
     /// Gives up a fetcher that fails, and those after it. The leader may have no connections left for them.
     pub(super) fn give_up(&mut self, now: MonotonicMs, fetcher: u8) {
-        if (1..self.count).contains(&fetcher) {
-            (self.count, self.grows_from) = (fetcher, now.plus_ms(RETRY_AFTER_MS));
+        if !(1..self.count).contains(&fetcher) {
+            return;
         }
+        let wait_ms = match self.retry {
+            Some((end, wait_ms)) if now < end => wait_ms,
+            Some((end, wait_ms)) if now.since_ms(end) < *RETRY_AFTER_MS.end() => {
+                (2 * wait_ms).min(*RETRY_AFTER_MS.end())
+            }
+            Some(_) | None => *RETRY_AFTER_MS.start(),
+        };
+        (self.count, self.grows_from) = (fetcher, now.plus_ms(wait_ms));
+        self.retry = Some((self.grows_from, wait_ms));
     }
 }

@@ -1,8 +1,8 @@
 //! Moves partitions from one fetcher to another (ADR 119).
 //!
 //! A partition leaves a channel only between a response and the next request. So that channel has applied all that it
-//! has asked for, and the other fetcher's first request carries the acknowledgement. The partition enters through the
-//! catch-up channel, because a request of the main channel may be parked.
+//! has asked for, and the other fetcher's first request carries the acknowledgement. A partition that is in sync enters an
+//! idle main channel. Otherwise it enters through the catch-up channel, because the main one's request may be parked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,18 +43,23 @@ impl ReplicaFetchers {
         for (key, fetcher) in std::mem::take(&mut from.leaving) {
             // A partition that is being stopped is looked for on its present fetcher.
             let Some(followed) = followed.get_mut(&key) else { continue };
-            let next = channel.leader.channel(ChannelKind::CatchUp, fetcher);
-            let mut to = next.lock();
+            followed.catch_up = channel.leader.channel(ChannelKind::CatchUp, fetcher);
+            let main = followed.catch_up.sibling(ChannelKind::Main);
+            let idle_main = (channel.kind == ChannelKind::Main)
+                .then(|| (&main, main.lock()))
+                .filter(|(_, state)| !state.fetcher.is_in_flight());
+            let (next, mut to) = idle_main.unwrap_or_else(|| (&followed.catch_up, followed.catch_up.lock()));
             let (behind, throttled) = (from.behind.take(&key), from.throttled.remove_entry(&key));
-            self.transfer(key, &mut from, &next, &mut to);
+            self.transfer(key, &mut from, next, &mut to);
             to.behind.extend(behind);
             to.throttled.extend(throttled);
-            followed.catch_up = next.clone();
             fetchers.insert(fetcher);
         }
         drop((from, followed));
         for fetcher in fetchers {
-            self.send_next(now, &channel.leader.channel(ChannelKind::CatchUp, fetcher));
+            for kind in [ChannelKind::Main, ChannelKind::CatchUp] {
+                self.send_next(now, &channel.leader.channel(kind, fetcher));
+            }
         }
     }
 }

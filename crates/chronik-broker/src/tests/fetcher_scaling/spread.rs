@@ -157,6 +157,7 @@ fn partition_moves_only_after_its_response_and_the_new_fetcher_acknowledges_it()
     assert_eq!(leader.spread(), [2]);
     leader.respond(MAIN, BUSY, 0..2, &record(0, 1));
     assert_eq!((leader.spread(), leader.offsets(BUSY)), (vec![1, 1], vec![1, 1]));
+    assert!(!leader.0.lock().contains_key(&PeerChannel::CatchUp(1)), "it must not wait behind a backlog");
 }
 
 #[test]
@@ -198,4 +199,10 @@ fn partitions_leave_a_fetcher_that_cannot_connect() {
     follower.leader.settle();
     assert_eq!(follower.leader.spread(), [4; 2]);
     assert_eq!([4_000, 2_000].map(|ms| follower.run(700, ms)), [2, 4]);
+    for _ in 0..2 {
+        follower.fail(PeerChannel::Main(2));
+        follower.fixture.advance(20);
+    }
+    follower.leader.settle();
+    assert_eq!([9_000, 2_000].map(|ms| follower.run(700, ms)), [2, 4], "the second wait is twice as long");
 }
