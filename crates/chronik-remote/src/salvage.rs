@@ -44,16 +44,20 @@ impl Gaps {
     }
 
     /// Chooses the objects that fill the most offsets without overlapping. The attempts at one commit may divide their
-    /// records differently, and a failed one may lack any of its objects.
+    /// records differently, and a failed one may lack any of its objects. It may also have more offsets, which compaction
+    /// has removed since, so an object that ends a gap comes first.
     fn choose(&self, entries: Vec<ObjectEntry>) -> Vec<ObjectEntry> {
         let mut fitting: Vec<_> =
             entries.into_iter().filter_map(|entry| Some((self.find(entry.span)?.1, entry))).collect();
         fitting.sort_by_key(|(offsets, _)| (offsets.end, offsets.start));
-        // For each length of a prefix: how many offsets it can fill, and the prefix before its last object if that is chosen.
-        let mut best = vec![(0, None)];
+        // For each length of a prefix: how many gaps it can end and offsets it can fill, and the prefix before its last
+        // object if that is chosen.
+        let mut best = vec![((0, 0), None)];
         for (count, (offsets, _)) in fitting.iter().enumerate() {
             let before = fitting.partition_point(|(earlier, _)| earlier.end <= offsets.start);
-            let (with, without) = (best[before].0 + (offsets.end - offsets.start), best[count].0);
+            let ends_gap = self.ranges.iter().any(|gap| gap.end == offsets.end);
+            let ((end_count, offset_count), without) = (best[before].0, best[count].0);
+            let with = (end_count + usize::from(ends_gap), offset_count + (offsets.end - offsets.start));
             best.push(if without < with { (with, Some(before)) } else { (without, None) });
         }
         let mut chosen = Vec::new();
@@ -162,5 +166,20 @@ impl Audit {
             }
         }
         commits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_object_that_ends_a_gap_is_chosen_over_a_longer_one_from_before_a_compaction() {
+        let entry = |(base_offset, end_offset)| ObjectEntry {
+            span: Span { base_offset, end_offset, ..Span::default() },
+            ..ObjectEntry::default()
+        };
+        let gaps = Gaps { ranges: std::iter::once(0..110).collect(), start_offset: 0 };
+        assert_eq!(gaps.choose([(0, 100), (60, 110)].map(entry).into()), [entry((60, 110))]);
     }
 }
