@@ -15,8 +15,9 @@ use crate::failure::Failure;
 pub(crate) trait Backend: Send + Sync + 'static {
     /// Whether dropping an operation's future ends it. A blocked system call cannot be cancelled.
     const IS_CANCELLABLE: bool;
-    /// How many reads may be in flight, unless the caller allows more transfers.
-    const CONCURRENT_READS: usize;
+
+    /// How many reads may be in flight beside this many writes.
+    fn reads_max(writes_max: usize) -> usize;
 
     /// What to check if an operation times out.
     fn timeout_remedy(&self) -> String;

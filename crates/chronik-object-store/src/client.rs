@@ -85,7 +85,7 @@ impl<B: Backend> Client<B> {
     fn start(backend: B, location: &Location, caller: Caller, timeout: Duration) -> Result<Store, String> {
         let core_count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let writes_max = caller.transfers_max();
-        let reads_max = writes_max.max(B::CONCURRENT_READS);
+        let reads_max = B::reads_max(writes_max);
         let runtime = Builder::new_multi_thread()
             .worker_threads(core_count.clamp(WORKER_THREADS_MIN, WORKER_THREADS_MAX))
             .max_blocking_threads(

@@ -107,7 +107,11 @@ impl Cloud {
 
 impl Backend for Cloud {
     const IS_CANCELLABLE: bool = true;
-    const CONCURRENT_READS: usize = 32;
+
+    /// Read-ahead grows with the memory too, to two downloads for each write, and must leave some for other reads.
+    fn reads_max(writes_max: usize) -> usize {
+        (3 * writes_max).max(32)
+    }
 
     fn timeout_remedy(&self) -> String {
         self.explainer.connection_remedy()

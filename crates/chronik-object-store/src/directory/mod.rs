@@ -96,7 +96,10 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> Failure {
 
 impl Backend for Directory {
     const IS_CANCELLABLE: bool = false;
-    const CONCURRENT_READS: usize = 8;
+
+    fn reads_max(writes_max: usize) -> usize {
+        writes_max
+    }
 
     fn timeout_remedy(&self) -> String {
         "check the directory's file system".to_owned()

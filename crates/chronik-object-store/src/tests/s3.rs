@@ -146,7 +146,7 @@ fn hung_writes_delay_neither_reads_nor_the_drop() {
 
 #[test]
 fn reads_and_writes_in_flight_follow_the_nodes_limit() {
-    for (transfers_max, expected) in [(TRANSFERS_MIN, [8, 32]), (48, [48, 48])] {
+    for (transfers_max, expected) in [(TRANSFERS_MIN, [8, 32]), (16, [16, 48])] {
         let (mock, location) = (Mock::start(), "s3://bucket".parse().unwrap());
         mock.set_faults(|request| (!request.target.contains("list-type")).then_some(Fault::Hang));
         let caller = Caller::Node { transfers_max };

@@ -14,7 +14,7 @@ pub(crate) const REMOTE_URL: &str = "remote.storage.url";
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 /// The requests in flight to the bucket, in each direction, for each whole object that uploads may hold.
 const TRANSFERS_PER_OBJECT: u64 = 2;
-/// The open files of one write and one read, if the bucket is a directory. Connections need half as many.
+/// The open files of one write and one read, if the bucket is a directory. A cloud bucket has four connections instead.
 const FILES_PER_TRANSFER: u64 = 4;
 /// These transfers take at most this fraction of the limit on open files.
 const TRANSFER_FILES_DIVISOR: u64 = 16;
