@@ -45,6 +45,10 @@ impl Segment {
             return;
         }
         let Some(mut found) = open().ok().and_then(|file| self.replay(&*file, index_interval_bytes)) else {
+            tracing::warn!(
+                self.base_offset,
+                "cannot read a segment to restore its index entries; lookups scan further"
+            );
             return;
         };
         // A roll or a shutdown may have added the final entry.

@@ -42,9 +42,10 @@ pub(super) fn request(manager: &Arc<LogManager>, position: usize, now: Now) -> O
 fn serve(manager: &LogManager, position: usize) {
     let Some(managed_dir) = manager.dirs.managed.get(position) else { return };
     let mut job = managed_dir.job.lock();
-    while let Some(now) = job.requested.take() {
+    // A job makes one run, so that an executor can stop however slow the disk is.
+    if let Some(now) = job.requested.take() {
         let next = MutexGuard::unlocked(&mut job, || run_dir(manager, managed_dir, now));
-        if next < std::mem::replace(&mut job.next, next) {
+        if next < std::mem::replace(&mut job.next, next) || job.requested.is_some() {
             manager.shared.wake_maintenance();
         }
     }

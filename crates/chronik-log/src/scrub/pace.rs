@@ -76,11 +76,11 @@ impl Pace {
         if std::mem::replace(&mut self.file_read_count, file_read_count) != file_read_count {
             self.yields_until = now.plus_ms(AFTER_READ_MS);
         }
-        if self.deadline <= now {
-            self.needed_rate = f64::INFINITY;
-        } else if !is_starting && self.next_plan <= now {
-            self.needed_rate = as_f64(left_bytes()) * 1000.0 / as_f64(self.deadline.since_ms(now));
-            self.next_plan = now.plus_ms(self.options.interval_ms / PLAN_COUNT);
+        if self.next_plan <= now && (!is_starting || self.deadline <= now) {
+            // A late pass aims to end before the next plan.
+            self.next_plan = now.plus_ms((self.options.interval_ms / PLAN_COUNT).max(1));
+            let left_ms = self.deadline.max(self.next_plan).since_ms(now);
+            self.needed_rate = as_f64(left_bytes()) * 1000.0 / as_f64(left_ms);
         }
         self.rate(if is_starting || now < self.yields_until { YIELDING_SHARE } else { 1.0 })
     }
