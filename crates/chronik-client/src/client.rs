@@ -266,13 +266,25 @@ impl Client {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
+        let error = self.name_advertised(node, error);
+        Err(if error.is_silence() { self.cache_failure(id, deadline, error) } else { error })
+    }
+
+    /// Opens a connection to one node that belongs to the caller, and not to the pool.
+    pub fn open(&self, id: i32, deadline: Deadline) -> Result<Connection, ClientError> {
+        let node = self.lookup_node(id)?;
+        Connection::open(&node.address, &self.shared.security, deadline)
+            .map_err(|error| self.name_advertised(node, error))
+    }
+
+    /// Says so if the address that could not be reached is the node's advertised one.
+    fn name_advertised(&self, node: Node, error: ClientError) -> ClientError {
         let is_unreachable = matches!(error, ClientError::Unknown { .. } | ClientError::Connect { .. });
-        let error = if is_unreachable && node.address != self.shared.entry {
-            ClientError::Advertised { node: id, address: node.address, source: Box::new(error) }
+        if is_unreachable && node.address != self.shared.entry {
+            ClientError::Advertised { node: node.id, address: node.address, source: Box::new(error) }
         } else {
             error
-        };
-        Err(if error.is_silence() { self.cache_failure(id, deadline, error) } else { error })
+        }
     }
 
     /// Looks up a node, with the address to use for it.

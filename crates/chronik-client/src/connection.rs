@@ -1,5 +1,6 @@
 //! A connection to one node, with one request in flight at a time.
 
+mod pipeline;
 mod relay;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,8 @@ use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{self, FrameError};
 use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Message};
 use chronik_types::ErrorCode;
+
+pub use pipeline::Pipeline;
 
 use crate::address::Address;
 use crate::correlation::CorrelationIds;
@@ -79,6 +82,10 @@ impl Connection {
         Ok(())
     }
 
+    fn is_session_expiring(&self) -> bool {
+        self.session_renewal.is_some_and(|renewal| renewal.remaining().is_none())
+    }
+
     /// Returns the TLS session and its socket, for a caller that continues with its own framing. Returns `None` without
     /// TLS.
     pub fn into_tls(self) -> Option<(rustls::ClientConnection, std::net::TcpStream)> {
@@ -113,11 +120,15 @@ impl Connection {
         if Q::FEATURE.is_some() && self.version_of::<Q>().is_none() {
             self.negotiate(deadline)?;
         }
-        let version = self.version_of::<Q>().ok_or_else(|| ClientError::Unsupported {
+        let version = self.required_version::<Q>()?;
+        self.exchange::<Q>(&request.clone().fit(version), version, deadline)
+    }
+
+    fn required_version<Q: Ask>(&self) -> Result<i16, ClientError> {
+        self.version_of::<Q>().ok_or_else(|| ClientError::Unsupported {
             address: self.address.clone(),
             api_key: ApiKey::from_key(Q::API_KEY).unwrap_or(ApiKey::ApiVersions),
-        })?;
-        self.exchange::<Q>(&request.clone().fit(version), version, deadline)
+        })
     }
 
     /// Requests the node's API versions. A node that does not support the request's version responds in version 0

@@ -35,6 +35,13 @@ impl CorrelationIds {
         numbered
     }
 
+    /// Returns the id with which to encode the next request.
+    pub(crate) fn next(&mut self) -> i32 {
+        self.last = self.last.wrapping_add(1);
+        self.in_flight.push_back((self.last, self.last.to_be_bytes()));
+        self.last
+    }
+
     /// Gives up the requests in flight, so that a late response cannot pass for that of the next request.
     pub(crate) fn abandon(&mut self) {
         self.in_flight.clear();

@@ -35,7 +35,7 @@ mod unsupported;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, parse_addresses};
 pub use client::{Bootstrap, Client, Node};
-pub use connection::{ANSWER_BYTES_MAX, Connection};
+pub use connection::{ANSWER_BYTES_MAX, Connection, Pipeline};
 pub use console_handshake::Visitor;
 pub use correlation::CorrelationIds;
 pub use deadline::{CONNECT_MAX, Deadline};

@@ -88,6 +88,32 @@ impl Stream {
         self.socket().set_read_timeout(Some(limit))?;
         self.socket().set_write_timeout(Some(limit))
     }
+
+    /// Returns whether TLS holds bytes that the socket has not accepted yet.
+    pub(crate) fn has_unsent(&self) -> bool {
+        matches!(self, Self::Encrypted(stream) if stream.conn.wants_write())
+    }
+
+    /// Writes to a nonblocking socket. With TLS, the accepted bytes remain [unsent](Self::has_unsent) until the next call.
+    pub(crate) fn try_write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        let Self::Encrypted(stream) = self else { return self.write(buffer) };
+        while stream.conn.wants_write() {
+            stream.conn.write_tls(&mut stream.sock)?;
+        }
+        stream.conn.writer().write(buffer)
+    }
+
+    /// Reads from a nonblocking socket. Unlike `read` with TLS, it does so even while writing would block.
+    pub(crate) fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Self::Encrypted(stream) = self else { return self.read(buffer) };
+        while stream.conn.wants_read() && stream.conn.read_tls(&mut stream.sock)? > 0 {
+            stream
+                .conn
+                .process_new_packets()
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        }
+        stream.conn.reader().read(buffer)
+    }
 }
 
 /// Replaces the TLS error with which a console rejects the key of a node that has another secret, or none.

@@ -15,7 +15,7 @@ use crate::security::Security;
 
 /// A response's buffer grows by at most this much at once, because the announced length cannot be trusted. It exceeds
 /// the usual size of a fetch response, which is then never moved. Pages become resident as bytes arrive.
-const GROWTH_BYTES_MAX: usize = 40 * 1024 * 1024;
+pub(super) const GROWTH_BYTES_MAX: usize = 40 * 1024 * 1024;
 
 /// How long a response may take even though its bytes keep arriving.
 const TRANSFER_MAX: Duration = Duration::from_mins(10);
@@ -49,7 +49,7 @@ impl Connection {
     /// Authenticates again if the SASL session is about to expire, or has expired (KIP-368). After an error, the
     /// connection must be discarded.
     pub fn renew_session(&mut self, security: &Security, deadline: Deadline) -> Result<(), ClientError> {
-        if self.session_renewal.is_some_and(|renewal| renewal.remaining().is_none()) {
+        if self.is_session_expiring() {
             self.start_session(security, deadline)?;
         }
         Ok(())
