@@ -96,7 +96,7 @@ pub fn reason(code: i16, message: Option<&str>) -> String {
 }
 
 /// Converts `code` to an error, or `None` for success. Unknown codes become `UnknownServerError`.
-pub(crate) fn to_error(code: i16) -> Option<ErrorCode> {
+pub fn to_error(code: i16) -> Option<ErrorCode> {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => None,
         Some(error) => Some(error),

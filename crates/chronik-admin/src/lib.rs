@@ -70,8 +70,8 @@ pub use changes::reset::{OffsetChange, OffsetTarget, PlanError, ResetPlan, Reset
 pub use changes::share_offsets::{delete_share_offsets, reset_share_offsets, share_start_offsets};
 pub use changes::topic_deletion::{check_topic_deletion, managed_topics};
 pub use changes::{
-    Creation, NewTopic, add_partitions, commit_offsets, create_each_topic, create_topics, delete_group,
-    delete_topics, trim, validate_trim,
+    Creation, NewTopic, add_partitions, commit_offsets, commit_request, coordinator, create_each_topic,
+    create_topics, delete_group, delete_topics, trim, validate_trim,
 };
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
@@ -84,7 +84,7 @@ pub use counts::{Boundaries, Count, RecordCounts};
 pub use diagnostics::{Inventory, NodePort, topic_overrides};
 pub use disks::{LogDirUsage, NodeDisks, disks, replica_bytes};
 pub use doctor::{CHECKS, DoctorReport, doctor};
-pub use error::{AdminError, reason};
+pub use error::{AdminError, reason, to_error};
 pub use events::{Event, EventKind, Events, events, events_by_query};
 pub use groups::{
     GROUP_TYPES, Group, GroupDetail, GroupList, GroupPartition, GroupSummary, Member, NotReady, OutOfRange,
@@ -110,8 +110,8 @@ pub use records::{
     BATCH_BYTES_MAX, Filter, HeldBack, IncompleteReplay, Isolation, NewRecord, OffsetRanges, Originals,
     PartitionSource, Partitioner, PlannedReplay, Producer, Range, Reader, Record, RecordHeader,
     RecordMetadata, Replay, ReplayOptions, ReplayPlan, ReplayProgress, TimestampCheck, WriteCheck, WriteTool,
-    dead_letter_origin, dead_letter_partition, hex, is_binary, is_share_letter, last_records, schema_id,
-    with_error_headers,
+    dead_letter_origin, dead_letter_partition, hex, init_producer, is_binary, is_share_letter, last_records,
+    schema_id, with_error_headers,
 };
 pub use remote_operation::RemoteOperation;
 pub use remote_status::{

@@ -14,7 +14,7 @@ use crate::error::{AdminError, to_error};
 use crate::layout::Layout;
 
 /// Builds a commit from outside the group, which generation -1 and an empty member id indicate.
-pub(crate) fn commit_request(group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> OffsetCommitRequest {
+pub fn commit_request(group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> OffsetCommitRequest {
     let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
     for (id, offset) in offsets {
         if topics.last().is_none_or(|topic| *topic.name != *id.topic) {
@@ -85,7 +85,7 @@ pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<
 }
 
 /// Finds a group's coordinator. Retries, because the first lookup in a cluster creates `__consumer_offsets`.
-pub(crate) fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, AdminError> {
+pub fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, AdminError> {
     loop {
         let response = client.coordinator(group, deadline)?;
         match to_error(response.error_code) {

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use chronik_client::{Ask, Client, Deadline};
 
-pub use groups::{commit_offsets, delete_group};
-pub(crate) use groups::{commit_request, coordinator};
+pub use groups::{commit_offsets, commit_request, coordinator, delete_group};
 pub use topics::{
     Creation, NewTopic, add_partitions, create_each_topic, create_topics, delete_topics, trim, validate_trim,
 };

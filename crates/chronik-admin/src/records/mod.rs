@@ -28,7 +28,7 @@ pub use display::{hex, is_binary, schema_id};
 pub use filter::Filter;
 pub use isolation::{HeldBack, Isolation};
 pub use partitioner::Partitioner;
-pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
+pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata, init_producer};
 pub use reader::{Range, Reader};
 pub use replay::{
     IncompleteReplay, OffsetRanges, Originals, PlannedReplay, Replay, ReplayOptions, ReplayPlan,

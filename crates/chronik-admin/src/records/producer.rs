@@ -86,34 +86,12 @@ impl Producer {
     /// Creates a producer for a topic. `seed` selects the first partition for records without a key.
     pub fn new(client: Client, topic: &str, seed: u64, deadline: Deadline) -> Result<Self, AdminError> {
         let layout = target_layout(&client, topic, deadline)?;
-        let request = InitProducerIdRequest {
-            transactional_id: None,
-            transaction_timeout_ms: 60_000,
-            producer_id: -1,
-            producer_epoch: -1,
-            ..InitProducerIdRequest::default()
-        };
-        let response = loop {
-            let response = client.any(&request, deadline)?;
-            match to_error(response.error_code) {
-                None => break response,
-                Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
-                Some(error) => {
-                    // The error code names the cluster, but WRITE on any topic is enough.
-                    let need = error.is_denial().then(|| format!("it requires WRITE on topic {topic}"));
-                    return Err(AdminError::rejected(
-                        "cannot initialize the producer",
-                        response.error_code,
-                        need.as_deref(),
-                    ));
-                }
-            }
-        };
+        let identity = init_producer(&client, topic, deadline)?;
         Ok(Self {
             client,
             layout,
             topic: topic.into(),
-            identity: (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)),
+            identity,
             sequences: BTreeMap::new(),
             waiting: BTreeMap::new(),
             waiting_bytes: 0,
@@ -318,6 +296,38 @@ impl Producer {
             AdminError::Invalid(format!("cannot encode a record for {}-{partition}: {error}", self.topic))
         })
     }
+}
+
+/// Gets the id and epoch of a new idempotent producer. `topic` is named if the user lacks a permission.
+pub fn init_producer(
+    client: &Client,
+    topic: &str,
+    deadline: Deadline,
+) -> Result<(ProducerId, ProducerEpoch), AdminError> {
+    let request = InitProducerIdRequest {
+        transactional_id: None,
+        transaction_timeout_ms: 60_000,
+        producer_id: -1,
+        producer_epoch: -1,
+        ..InitProducerIdRequest::default()
+    };
+    let response = loop {
+        let response = client.any(&request, deadline)?;
+        match to_error(response.error_code) {
+            None => break response,
+            Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
+            Some(error) => {
+                // The error code names the cluster, but WRITE on any topic is enough.
+                let need = error.is_denial().then(|| format!("it requires WRITE on topic {topic}"));
+                return Err(AdminError::rejected(
+                    "cannot initialize the producer",
+                    response.error_code,
+                    need.as_deref(),
+                ));
+            }
+        }
+    };
+    Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
 }
 
 pub(super) fn encode(
