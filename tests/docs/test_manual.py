@@ -141,8 +141,8 @@ def test_inline_commands_run(environment: dict[str, str]) -> None:
         command = line.replace(" --yes", "")
         for name, value in (SCHEMA_EXAMPLES if line.startswith("chronik schema") else EXAMPLES).items():
             command = re.sub(rf"\b{name}\b", value, command)
-        if re.search(r"--watch|--follow| -F|^chronik (console|dev|server)", command):
-            # These commands never exit, so check only their arguments.
+        if re.search(r"--watch|--follow| -F|^chronik (bench|console|dev|server)", command):
+            # These commands never exit, or saturate the cluster, so check only their arguments.
             command += " --help"
         attempt = f"{{ {command}; }} </dev/null >out 2>&1 || [ $? = 10 ] || grep -E '{GOOD_ENDS}' out || ! cat out"
         # A loaded machine may have an election at any time.

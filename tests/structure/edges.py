@@ -19,6 +19,7 @@ CRATES = [
     ["log", "raft", "controller", "coordinator", "identity", "client", "remote", "link"],
     ["table"],
     ["broker", "admin", "object-store", "import"],
+    ["bench"],
     ["cli", "console", "net"],
     ["server", "sim"],
 ]

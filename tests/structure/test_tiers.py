@@ -26,7 +26,7 @@ FEATURES = """
     kerberos strimzi-oauth delegation-tokens client-telemetry audit-log group-acls single-sign-on
     controller-listener topic-policy
     registry-cluster registry-adoption schema-validation managed-schema-topic readable-records
-    kafka-settings cli apply console monitoring chart image-scripts cluster-script dev
+    kafka-settings cli apply console monitoring chart image-scripts cluster-script dev bench
 """
 # These need Helm or a Kerberos server, so the clients tier has them.
 WITH_OTHER_PROGRAMS = {"normal chart", "failure chart", "normal kerberos", "failure kerberos"}

@@ -10,9 +10,9 @@ use clap::error::ErrorKind;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
-    acl, apply, clients, completions, config, console, consume, dev, doctor, events, group, leader, link,
-    log, moves, node, produce, profile, quota, remote, replay, schema, set_aside, status, support_bundle,
-    table, topic, transaction, upgrade, user,
+    acl, apply, bench, clients, completions, config, console, consume, dev, doctor, events, group, leader,
+    link, log, moves, node, produce, profile, quota, remote, replay, schema, set_aside, status,
+    support_bundle, table, topic, transaction, upgrade, user,
 };
 use crate::kafka_flags;
 
@@ -169,6 +169,7 @@ pub(crate) enum Command {
     Events(events::Arguments),
     SupportBundle(support_bundle::Arguments),
     Clients(clients::Arguments),
+    Bench(bench::Arguments),
     #[command(subcommand)]
     Log(log::Command),
     #[command(subcommand)]

@@ -40,6 +40,11 @@ struct PlanOutput<'a, R> {
 }
 
 impl Confirmation {
+    /// Returns the options of a command that has `--yes`, but no dry run.
+    pub(crate) const fn new(yes: bool) -> Self {
+        Self { yes, dry_run: false }
+    }
+
     /// Finishes a command that has nothing to change. JSON output still gets a document.
     pub(crate) fn nothing_to_do(session: &mut Session) -> Result<Exit, CliError> {
         if session.is_json() {

@@ -59,8 +59,8 @@ impl Reporter {
             return;
         }
         if io::stderr().is_terminal() {
-            // A failure to write to standard error cannot be reported.
-            drop(write!(io::stderr().lock(), "\r\u{1b}[K{text}"));
+            // A line that wraps could not be redrawn, so wrapping is off meanwhile. A failure to write cannot be reported.
+            drop(write!(io::stderr().lock(), "\r\u{1b}[K\u{1b}[?7l{text}\u{1b}[?7h"));
             (self.due_ms, self.is_drawn) = (elapsed_ms + REDRAW_INTERVAL_MS, true);
         } else {
             note(text);

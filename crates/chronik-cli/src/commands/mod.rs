@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 mod acl_options;
 pub(crate) mod apply;
+pub(crate) mod bench;
 pub(crate) mod clients;
 pub(crate) mod completions;
 pub(crate) mod config;
@@ -99,6 +100,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
             leader::run(session, &arguments)
         }
         Command::Apply(arguments) => apply::run(session, &arguments),
+        Command::Bench(arguments) => bench::run(session, &arguments),
         Command::Clients(arguments) => clients::run(session, &arguments),
         Command::Completions(arguments) => completions::run(session, &arguments),
         Command::CommandsDocs => {

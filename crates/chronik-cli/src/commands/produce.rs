@@ -82,7 +82,7 @@ pub(crate) struct Arguments {
     properties: Vec<String>,
 }
 
-fn codec(name: &str) -> Result<Compression, String> {
+pub(super) fn codec(name: &str) -> Result<Compression, String> {
     match name.to_ascii_lowercase().as_str() {
         "none" => Ok(Compression::None),
         "gzip" => Ok(Compression::Gzip),
@@ -90,6 +90,16 @@ fn codec(name: &str) -> Result<Compression, String> {
         "lz4" => Ok(Compression::Lz4),
         "zstd" => Ok(Compression::Zstd),
         _ => Err("expected none, gzip, snappy, lz4 or zstd".to_owned()),
+    }
+}
+
+/// Returns the codec of the option, or else that of the client properties.
+pub(super) fn compression(session: &Session, option: Option<Compression>) -> Result<Compression, CliError> {
+    match (option, &session.target.defaults.compression) {
+        (Some(compression), _) => Ok(compression),
+        (None, Some(name)) => codec(name)
+            .map_err(|expected| CliError::Usage(format!("invalid compression.type '{name}'; {expected}"))),
+        (None, None) => Ok(Compression::None),
     }
 }
 
@@ -110,12 +120,7 @@ struct PartitionOutput {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let separator = key_separator(&arguments.properties)?.or_else(|| arguments.separator.clone());
     let arguments = &Arguments { separator, ..arguments.clone() };
-    let compression = match (arguments.compression, &session.target.defaults.compression) {
-        (Some(compression), _) => compression,
-        (None, Some(name)) => codec(name)
-            .map_err(|expected| CliError::Usage(format!("invalid compression.type '{name}'; {expected}")))?,
-        (None, None) => Compression::None,
-    };
+    let compression = compression(session, arguments.compression)?;
     let is_json = session.is_json();
     let has_key_or_headers =
         arguments.key.is_some() || arguments.separator.is_some() || !arguments.headers.is_empty();
