@@ -367,8 +367,8 @@ def test_profile_with_tls_and_sasl_outlasts_its_sessions_and_needs_only_prefixed
             f'sasl.mechanism=PLAIN\nsasl.jaas.config={plain} username="team" password="secret";\ncompression.type=lz4\n'
         )
         tool.text("profile", "set", "team", "-b", address, "--command-config", str(properties))
-        options = ("bench", "--profile", "team", "--topic", "team-load", "--rate", "20", "--size", "500kB", "-d", "5s")
-        options += ("--warm-up", "0s", "-p", "2", *LONG_TIMEOUTS)
+        options = ["bench", "--profile", "team", "--topic", "team-load", "--rate", "20", "--size", "500kB", "-d", "5s"]
+        options += ["--warm-up", "0s", "-p", "2", *LONG_TIMEOUTS]
         assert "add --no-commit" in tool.error_text(*options)
         for resource in ("--group", "--topic"):
             tool.text("acl", "create", "--allow-principal", "team", resource, "team-", "--prefixed")
