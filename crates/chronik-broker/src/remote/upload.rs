@@ -242,7 +242,7 @@ impl<'a> Upload<'a> {
                 let put = remote.access()?.store.put(&key, bytes.clone(), PutMode::Overwrite);
                 match put.await {
                     Err(_) if attempt < PUT_ATTEMPTS_MAX => {
-                        remote.cluster.sleep_ms(attempt * PUT_RETRY_MS).await
+                        remote.cluster.sleep_ms(attempt * PUT_RETRY_MS).await;
                     }
                     result => return Ok(result?),
                 }
