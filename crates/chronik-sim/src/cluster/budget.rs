@@ -204,14 +204,22 @@ impl World {
     /// Whether a replica may have records that no other has.
     pub(super) fn may_have_only_copy(&self, node: usize, key: PartitionKey) -> bool {
         let name = format!("{}-{}", self.checkers.topic_name(key), key.partition);
-        let end = |node: &Node| {
-            let bytes = contents(&node.disk, segments(&node.disk, &name).last()?);
-            BatchIter::new(&bytes).map_while(Result::ok).last()?.header.last_offset()
+        // The leader epoch and last offset of each batch. A longer log may have diverged.
+        let batches = |node: usize| {
+            let disk = &self.nodes[node].disk;
+            let mut all = Vec::new();
+            for bytes in segments(disk, &name).iter().map(|path| contents(disk, path)) {
+                let headers = BatchIter::new(&bytes).map_while(Result::ok).map(|it| it.header);
+                all.extend(headers.map(|it| (it.partition_leader_epoch, it.last_offset())));
+            }
+            all
         };
+        let lacks =
+            |other: usize, (epoch, offset)| !batches(other).iter().any(|it| it.0 == epoch && offset <= it.1);
         let Some(state) = self.checkers.partition_state(key) else { return false };
         let mut others = state.replicas.iter().map(|it| position(*it)).filter(|other| *other != node);
         state.leader.map(position) == Some(node)
-            || others.all(|it| end(&self.nodes[it]) < end(&self.nodes[node]))
+            || batches(node).pop().is_some_and(|last| others.all(|it| lacks(it, last)))
     }
 
     /// Whether such a copy may be destroyed. That needs another trusted member: after a recovery, nothing shows that the
