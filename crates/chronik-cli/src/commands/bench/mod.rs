@@ -29,7 +29,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let mut topic = Topic::new(&destination, !arguments.no_commit).map_err(CliError::Rejected)?;
 
     // Nothing may return between here and the removal.
-    let interrupt = Interrupt::install()?;
+    let interrupt = Interrupt::install_for_cleanup()?;
     let outcome = topic.open(&client, &destination, &plan).map(|()| {
         warn(topic.warnings.iter().cloned());
         if arguments.consumers.is_some_and(|count| topic.partition_count < count) {

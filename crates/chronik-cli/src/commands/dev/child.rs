@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::Failure;
+use crate::interrupt::stop_signals;
 
 /// Reads a process id or a negated group id, and kills it at the end of the input.
 const GUARD_SCRIPT: &str = r#"read target && { read rest; kill -s KILL -- "$target"; }"#;
@@ -20,7 +20,7 @@ pub(super) struct Signals(Arc<AtomicUsize>);
 impl Signals {
     pub(super) fn install() -> io::Result<Self> {
         let received = Arc::new(AtomicUsize::new(0));
-        for signal in [SIGINT, SIGTERM].into_iter().chain(is_hangup_fatal().then_some(SIGHUP)) {
+        for signal in stop_signals() {
             signal_hook::flag::register_usize(signal, Arc::clone(&received), signal.unsigned_abs() as usize)?;
         }
         Ok(Self(received))
@@ -40,14 +40,6 @@ impl Signals {
             }
         }
     }
-}
-
-/// Whether SIGHUP is known to end this process. Under `nohup` it must stay ignored.
-fn is_hangup_fatal() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored =
-        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 0)
 }
 
 /// A child process that is killed when it is dropped, and by a guard process when the supervisor dies.
