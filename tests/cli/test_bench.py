@@ -66,7 +66,8 @@ class Run:
         self.tool, self.topic = tool, topic_name("bench")
         self.messages = Path(tool.directory.name) / f"{self.topic}.log"
         with self.messages.open("wb") as messages:
-            command = [str(tool.path), "bench", "--topic", self.topic, "--format", "json", *options]
+            command = ["env", "--default-signal=HUP", str(tool.path), "bench", "--topic", self.topic]
+            command += ["--format", "json", *options]
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=messages, env=tool.environment)
 
     def ends(self) -> list[int]:
@@ -193,7 +194,7 @@ def test_backlog_workload_pauses_its_consumers_and_catches_up(tool: Tool) -> Non
     assert measured["consumed_records_per_second"] > measured["produced_records_per_second"], measured
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_signal_verifies_and_removes_the_topic_and_the_group(tool: Tool, number: int) -> None:
     with running(tool, *ENDLESS, "-p", "2", *LONG_TIMEOUTS) as run:
         run.await_records()
@@ -201,6 +202,17 @@ def test_signal_verifies_and_removes_the_topic_and_the_group(tool: Tool, number:
         report = run.interrupt(number)
     assert (report["is_complete"], report["measurement"]["is_sustained"], faults(report)) == (False, None, {})
     assert report["verification"]["acknowledged_count"] >= 90
+    expect_removed(tool, run.topic)
+
+
+def test_second_sigterm_does_not_skip_the_cleanup(proxied: tuple[Tool, Proxy]) -> None:
+    tool, proxy = proxied
+    with running(tool, *ENDLESS, "-p", "1", "--no-commit", *LONG_TIMEOUTS) as run:
+        run.await_records()
+        # The first request of the verification.
+        with proxy.before_each(wire.LIST_OFFSETS, run.process.terminate):
+            report = run.interrupt(signal.SIGTERM)
+    expect("faults", faults(report), {})
     expect_removed(tool, run.topic)
 
 
@@ -255,6 +267,32 @@ def test_faulty_cluster_fails_the_command(
     expect("faults", faults(report), expected)
     assert "Verification of 21 acknowledged records FAILED" in tool.text(*options, code=10)
     expect_removed(tool, "chronik-bench-")
+
+
+def test_batch_with_a_wrong_checksum_is_corrupt(proxied: tuple[Tool, Proxy]) -> None:
+    def damage(batch: re.Match[bytes]) -> bytes:
+        return batch[1] + bytes(4) + b"".join(batch.groups()[1:]) if int.from_bytes(batch[5]) == 5 else batch[0]
+
+    tool, proxy = proxied
+    proxy.rewrite = lambda response: SMALLEST_BATCH.sub(damage, response)
+    shown = tool.text("bench", "--rate", "20", "-p", "1", "--size", "32", "--batch-size", "32", *BRIEF, code=10)
+    assert "1 corrupt" in shown and "at offset 5, the batch checksum" in shown and "Verified" not in shown, shown
+
+
+@pytest.mark.chronik_only
+def test_log_that_diverges_before_the_position_has_lost_records(proxied: tuple[Tool, Proxy]) -> None:
+    """The proxy gives the first batch the leader epoch of a deleted topic, so the log is long enough, but differs."""
+    tool, proxy = proxied
+    name = make_topic(tool, "bench", "-p", "1")
+    tool.text("topic", "delete", name, "--yes")
+    epochs = [wire.i32(0)]
+
+    def backdate(batch: re.Match[bytes]) -> bytes:
+        return batch[0][:4] + epochs.pop() + batch[0][8:] if epochs else batch[0]
+
+    proxy.rewrite = lambda response: SMALLEST_BATCH.sub(backdate, response)
+    report = tool.json("bench", "--topic", name, "--rate", "20", "-p", "1", "--size", "32", *BRIEF, code=10)
+    assert faults(report)["lost"] == 1 and "truncated to offset 0" in report["verification"]["examples"][0], report
 
 
 def test_five_requests_are_in_flight_and_their_retries_are_no_duplicates(proxied: tuple[Tool, Proxy]) -> None:
@@ -313,6 +351,7 @@ def test_dead_cluster_fails_the_command_in_bounded_memory_and_the_topic_is_named
         report = run.result(3)
     assert not report["is_complete"] and "no progress for 15 seconds" in report["error"], report
     assert f"the topic remains; run 'chronik topic delete {run.topic}" in run.messages.read_text()
+    assert "the latencies are too low" in run.messages.read_text()
 
 
 @pytest.mark.chronik_only
@@ -375,6 +414,8 @@ def test_profile_with_tls_and_sasl_outlasts_its_sessions_and_needs_only_prefixed
         eventually(
             "the ACLs apply", lambda: tool.run("topic", "create", "team-x", "--dry-run", *options[1:3]).returncode == 0
         )
-        report = tool.json(*options)
+        done = tool.run(*options, "--format", "json")
+    assert done.returncode == 0 and done.stderr.count(b"does not report its free space") == 1, done
+    report = json.loads(done.stdout)
     assert (report["compression"], report["is_complete"], faults(report)) == ("lz4", True, {}), report
     expect_removed(tool, "team-load")

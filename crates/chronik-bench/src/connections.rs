@@ -28,6 +28,7 @@ pub(crate) enum Event<A, T> {
 #[derive(Debug)]
 struct Open<Q, T> {
     pipeline: Pipeline<Q>,
+    version: i16,
     in_flight: VecDeque<T>,
     /// When the socket was last ready, or nothing was in flight.
     active_at: Duration,
@@ -40,10 +41,12 @@ pub(crate) struct Connections<'a, Q, T> {
     slot: usize,
     in_flight_max: usize,
     /// Connecting and authenticating block, so each runs on a thread that ends with the timeout.
-    opening: BTreeMap<i32, JoinHandle<Result<Pipeline<Q>, ClientError>>>,
+    opening: BTreeMap<i32, Opening<Q>>,
     open: BTreeMap<i32, Open<Q, T>>,
 }
 
+/// Returns the pipeline and the version of its requests.
+type Opening<Q> = JoinHandle<Result<(Pipeline<Q>, i16), ClientError>>;
 type Events<Q, T> = Vec<(i32, Event<<Q as Ask>::Answer, T>)>;
 
 impl<'a, Q: Ask, T> Connections<'a, Q, T> {
@@ -62,13 +65,22 @@ impl<'a, Q: Ask, T> Connections<'a, Q, T> {
         }
         if !self.opening.contains_key(&node) {
             let (client, deadline) = (self.shared.client.clone(), Deadline::after(self.shared.plan.timeout));
-            let open = move || Pipeline::new(client.open(node, deadline)?);
+            let open = move || {
+                let connection = client.open(node, deadline)?;
+                let version = connection.version_of::<Q>().unwrap_or_default();
+                Ok((Pipeline::new(connection)?, version))
+            };
             match thread::Builder::new().name("bench-connect".to_owned()).spawn(open) {
                 Ok(handle) => drop(self.opening.insert(node, handle)),
                 Err(error) => self.shared.fail(thread_error(error)),
             }
         }
         false
+    }
+
+    /// Returns the version of the requests to a node that is connected.
+    pub(crate) fn version(&self, node: i32) -> Option<i16> {
+        self.open.get(&node).map(|open| open.version)
     }
 
     /// Queues a request for a node that was [ready](Self::is_ready) since the last wait.
@@ -101,8 +113,9 @@ impl<'a, Q: Ask, T> Connections<'a, Q, T> {
         }
         for (node, handle) in self.opening.extract_if(.., |_, handle| handle.is_finished()) {
             match handle.join().map_err(|_| thread_error("it has panicked"))? {
-                Ok(pipeline) => drop(
-                    self.open.insert(node, Open { pipeline, in_flight: VecDeque::new(), active_at: now }),
+                Ok((pipeline, version)) => drop(
+                    self.open
+                        .insert(node, Open { pipeline, version, in_flight: VecDeque::new(), active_at: now }),
                 ),
                 Err(error) => drop(failed.insert(node, error)),
             }

@@ -12,6 +12,7 @@ use crate::commits::Commits;
 use crate::connections::{Connections, Event, FETCH_WAIT};
 use crate::fetch_session::FetchSession;
 use crate::leaders::{END, Leaders, START, check};
+use crate::ledger::NO_EPOCH;
 use crate::payload::Value;
 use crate::schedule::{micros, millis};
 use crate::shared::{Shared, WAIT_MAX};
@@ -20,6 +21,8 @@ use crate::topic::wire_index;
 /// The size of a response, and of one partition in it. Only a larger first batch exceeds them.
 const FETCH_BYTES_MAX: i32 = 16 * 1024 * 1024;
 const PARTITION_BYTES_MAX: i32 = 10 * 1024 * 1024;
+/// The first version of Fetch with `last_fetched_epoch`.
+const EPOCH_VERSION: i16 = 12;
 
 struct Consumer<'a> {
     shared: &'a Shared<'a>,
@@ -91,14 +94,18 @@ impl Consumer<'_> {
                 continue;
             }
             let (session_id, session_epoch, partitions) = session.next_fetch();
-            let partitions = partitions.into_iter().map(|partition| FetchPartition {
-                partition: wire_index(partition),
-                current_leader_epoch: -1,
-                fetch_offset: self.shared.ledgers[partition].lock().position(),
-                last_fetched_epoch: -1,
-                log_start_offset: -1,
-                partition_max_bytes: PARTITION_BYTES_MAX,
-                ..FetchPartition::default()
+            let has_epoch = Some(EPOCH_VERSION) <= self.connections.version(*node);
+            let partitions = partitions.into_iter().map(|partition| {
+                let ledger = self.shared.ledgers[partition].lock();
+                FetchPartition {
+                    partition: wire_index(partition),
+                    current_leader_epoch: -1,
+                    fetch_offset: ledger.position(),
+                    last_fetched_epoch: if has_epoch { ledger.epoch() } else { NO_EPOCH },
+                    log_start_offset: -1,
+                    partition_max_bytes: PARTITION_BYTES_MAX,
+                    ..FetchPartition::default()
+                }
             });
             let topic = FetchTopic {
                 topic: self.shared.topic.name.clone(),
@@ -140,10 +147,18 @@ impl Consumer<'_> {
                 }
                 self.leaders.forget(partition);
                 self.sessions.entry(node).or_default().restart();
+            } else if data.diverging_epoch.end_offset >= 0 {
+                self.shared.ledgers[partition].lock().truncate(data.diverging_epoch.end_offset);
+                self.shared.state.lock().has_faults = true;
+                self.sessions.entry(node).or_default().restart();
             } else if let Some(batches) = data.records.as_deref().filter(|batches| !batches.is_empty()) {
-                self.read(partition, batches).map_err(|error| AdminError::Rejected {
-                    operation: format!("cannot read {}", self.shared.topic.partition(partition)),
-                    reason: error.to_string(),
+                self.read(partition, batches).map_err(|error| {
+                    // An old format, or another application's huge batch, is valid.
+                    if !matches!(error, BatchError::Magic(0 | 1) | BatchError::Inflated { .. }) {
+                        self.shared.ledgers[partition].lock().reject_batch(&error);
+                    }
+                    let operation = format!("cannot read {}", self.shared.topic.partition(partition));
+                    AdminError::Rejected { operation, reason: error.to_string() }
                 })?;
                 served.push(partition);
             }
@@ -173,7 +188,8 @@ impl Consumer<'_> {
             let position = ledger.position();
             let unread = self.values.iter().filter(|(offset, _)| position <= *offset);
             let read: Vec<_> = unread.filter_map(|(offset, value)| ledger.read(*offset, *value)).collect();
-            ledger.advance(batch.header.last_offset().map_or(i64::MAX, Offset::get).saturating_add(1));
+            let end = batch.header.last_offset().map_or(i64::MAX, Offset::get).saturating_add(1);
+            ledger.advance(end, batch.header.partition_leader_epoch.get());
             let has_faults = ledger.has_faults();
             drop(ledger);
             let state = &mut *shared.state.lock();

@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use chronik_admin::counted;
+use chronik_protocol::records::BatchError;
 use serde::Serialize;
 
 use crate::payload::{Times, Value};
@@ -15,6 +16,9 @@ use crate::payload::{Times, Value};
 const GAPS_MAX: usize = 64;
 /// The faults that a report describes.
 const EXAMPLES_MAX: usize = 5;
+
+/// The `last_fetched_epoch` of a fetch that the leader does not check.
+pub(crate) const NO_EPOCH: i32 = -1;
 
 /// What became of the acknowledged records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -27,7 +31,7 @@ pub struct Verification {
     pub duplicated_count: u64,
     /// The records that follow a later record of their producer.
     pub reordered_count: u64,
-    /// The records whose value has changed.
+    /// The records whose value has changed. A batch that cannot be decoded counts as one.
     pub corrupt_count: u64,
     /// The acknowledged records that the consumers had not reached when the run ended early.
     pub unverified_count: u64,
@@ -69,6 +73,10 @@ struct Gap {
 pub(crate) struct Ledger {
     /// The next offset to read.
     position: i64,
+    /// The leader epoch of the batch before it, with which the leader detects a truncation (KIP-320).
+    epoch: i32,
+    /// A producer whose next batch the leader has refused as out of sequence.
+    refused_producer: Option<u32>,
     streams: Vec<Stream>,
     gaps: Vec<Gap>,
     /// The faults that no later record can change.
@@ -78,15 +86,29 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub(crate) fn new(producer_count: usize, position: i64) -> Self {
         let streams = vec![Stream::default(); producer_count];
-        Self { position, streams, gaps: Vec::new(), faults: Verification::default() }
+        Self {
+            position,
+            epoch: NO_EPOCH,
+            refused_producer: None,
+            streams,
+            gaps: Vec::new(),
+            faults: Verification::default(),
+        }
     }
 
     pub(crate) const fn position(&self) -> i64 {
         self.position
     }
 
-    pub(crate) fn advance(&mut self, position: i64) {
-        self.position = self.position.max(position);
+    pub(crate) const fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// Moves past a batch of this leader epoch.
+    pub(crate) const fn advance(&mut self, position: i64, epoch: i32) {
+        if self.position < position {
+            (self.position, self.epoch) = (position, epoch);
+        }
     }
 
     pub(crate) fn has_faults(&self) -> bool {
@@ -96,6 +118,18 @@ impl Ledger {
     /// Notes that a producer's next `count` records are acknowledged.
     pub(crate) fn acknowledge(&mut self, producer: u32, count: u64) {
         self.streams[producer as usize].acknowledged_count += count;
+    }
+
+    /// Notes that the leader lacks a producer's last acknowledged batch, as its sequence error shows.
+    pub(crate) const fn refuse(&mut self, producer: u32) {
+        self.refused_producer = Some(producer);
+    }
+
+    /// Counts a batch that cannot be decoded. Its header is unreliable, so the number of its records is unknown.
+    pub(crate) fn reject_batch(&mut self, error: &BatchError) {
+        let position = self.position;
+        self.faults.corrupt_count += 1;
+        self.faults.describe(|| format!("at offset {position}, {error}"));
     }
 
     /// Checks the record at an offset. Returns its times if it is read for the first time.
@@ -149,9 +183,10 @@ impl Ledger {
         self.gaps.push(gap);
     }
 
-    /// Moves the position into the log's range, after a fetch was out of range.
+    /// Moves the position into the log's range, after a fetch was out of range. So is one with an epoch that the leader lacks.
     pub(crate) fn reset(&mut self, start: i64, end: i64) {
         let position = self.position;
+        self.epoch = NO_EPOCH;
         if position < start {
             // The next record of each producer shows what is missing.
             self.faults.describe(|| {
@@ -162,12 +197,17 @@ impl Ledger {
             });
             self.position = start;
         } else if end < position {
-            self.faults.lost_count = self.faults.lost_count.saturating_add(position.abs_diff(end));
-            self.faults.describe(|| {
-                format!("the log was truncated to offset {end} after it was read up to {position}")
-            });
-            self.position = end;
+            self.truncate(end);
         }
+    }
+
+    /// Counts the records that were read from `end` on as lost. The leader's log lacks at least the last one.
+    pub(crate) fn truncate(&mut self, end: i64) {
+        let (position, end) = (self.position, end.min(self.position.saturating_sub(1)));
+        self.faults.lost_count = self.faults.lost_count.saturating_add(position.abs_diff(end));
+        self.faults
+            .describe(|| format!("the log was truncated to offset {end} after it was read up to {position}"));
+        (self.position, self.epoch) = (end, NO_EPOCH);
     }
 
     /// Adds this partition to `total`. Unread records are lost if the consumer has reached the end of the log.
@@ -184,6 +224,10 @@ impl Ledger {
             } else if !numbers.is_empty() {
                 lose(&mut own, &Gap { producer, numbers, offset: self.position });
             }
+        }
+        if let Some(producer) = self.refused_producer {
+            own.lost_count = own.lost_count.max(1);
+            own.describe(|| format!("the leader lacks the last acknowledged batch of producer {producer}"));
         }
         total.lost_count = total.lost_count.saturating_add(own.lost_count);
         total.duplicated_count += own.duplicated_count;
@@ -219,7 +263,7 @@ mod tests {
         for (other, number) in (0..).zip(numbers) {
             for value in [value(0, number), value(1, other)] {
                 ledger.read(ledger.position(), value);
-                ledger.advance(ledger.position() + 1);
+                ledger.advance(ledger.position() + 1, 3);
             }
         }
         ledger
@@ -280,9 +324,30 @@ mod tests {
     fn records_that_are_truncated_after_their_read_are_lost() {
         let mut ledger = after_reading(3, [0, 1, 2]);
         ledger.reset(0, 6);
-        assert!(!ledger.has_faults());
+        assert!(!ledger.has_faults() && ledger.epoch() == NO_EPOCH);
         ledger.reset(0, 2);
         assert_eq!((ledger.position(), conclude(&ledger, true).lost_count), (2, 4));
+    }
+
+    #[test]
+    fn a_diverging_log_has_lost_records_however_long_it_is() {
+        for (end, expected) in [(2, (2, 4)), (6, (5, 1)), (90, (5, 1))] {
+            let mut ledger = after_reading(3, [0, 1, 2]);
+            ledger.advance(4, 2);
+            assert_eq!(ledger.epoch(), 3);
+            ledger.truncate(end);
+            assert_eq!((ledger.position(), conclude(&ledger, true).lost_count), expected);
+            assert_eq!(ledger.epoch(), NO_EPOCH);
+        }
+    }
+
+    #[test]
+    fn a_sequence_error_is_a_loss_unless_the_consumer_has_counted_it() {
+        for (numbers, lost_count) in [(vec![0, 1, 2, 3], 1), (vec![0, 1], 2)] {
+            let mut ledger = after_reading(4, numbers);
+            ledger.refuse(0);
+            assert_eq!(conclude(&ledger, true).lost_count, lost_count);
+        }
     }
 
     #[test]

@@ -22,6 +22,8 @@ const GROWTH_ALLOWED: Duration = Duration::from_millis(20);
 const GROWTH_DIVISOR: u32 = 300;
 /// The consumers have caught up once their backlog is within the records of this time of what it was before their pause.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(100);
+/// A run that ends early omits the records in flight. They are those of the median latency, and at most of this much more.
+const IN_FLIGHT_EXTRA_MS: f64 = 100.0;
 
 /// What a run is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +111,8 @@ pub struct Measurement {
     pub is_sustained: Option<bool>,
     /// The records that were due, but were not sent before the end. The latencies omit them.
     pub unsent_count: u64,
+    /// The records that were due, but were not both acknowledged and read. They include the unsent ones.
+    pub untimed_count: u64,
     /// The time in which the consumers caught up after their pause, or `None` if they did not pause or catch up.
     pub catch_up_ms: Option<u64>,
     /// The share of the time in which the tool's busiest producer or consumer did not wait for the cluster.
@@ -118,6 +122,15 @@ pub struct Measurement {
     pub total: Interval,
     /// Its parts.
     pub intervals: Vec<Interval>,
+}
+
+impl Measurement {
+    /// Returns whether the latencies omit more records than are usually in flight, as after an end during a stall.
+    pub fn omits_delayed_records(&self) -> bool {
+        let usual_ms = self.total.latency.end_to_end.map_or(0.0, |it| it.p50_ms) + IN_FLIGHT_EXTRA_MS;
+        count_in(Duration::from_secs_f64(usual_ms / 1_000.0), self.offered_records_per_second)
+            < self.untimed_count
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -223,10 +236,13 @@ pub(crate) fn measure(load: &mut dyn Load, window: Window, label: Option<Phase>)
     let histograms = load.take_histograms();
     intervals.push(describe(interval_first, last, &histograms));
     total.add(&histograms);
+    let (due_count, after) = (schedule.count_before(last.time), load.sample().1);
+    let timed_count = (after.acknowledged - before.acknowledged).min(after.read - before.read);
     Some(Measurement {
         offered_records_per_second: window.rate,
         is_sustained,
-        unsent_count: schedule.count_before(last.time).saturating_sub(load.sample().1.sent - before.sent),
+        unsent_count: due_count.saturating_sub(after.sent - before.sent),
+        untimed_count: due_count.saturating_sub(timed_count),
         catch_up_ms: catch_up.map(millis),
         tool_busy_percent,
         total: describe(first, last, &total),

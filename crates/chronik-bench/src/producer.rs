@@ -174,6 +174,9 @@ impl Producer<'_> {
             let error =
                 to_error(outcome.error_code).filter(|error| *error != ErrorCode::DuplicateSequenceNumber);
             if let Some(error) = error.filter(|_| self.batches.awaits_oldest(partition)) {
+                if error == ErrorCode::OutOfOrderSequenceNumber {
+                    self.shared.ledgers[partition].lock().refuse(self.index);
+                }
                 let message = advice(error).or(outcome.error_message.as_deref());
                 let (operation, code) = (operation(), outcome.error_code);
                 self.shared.retry(if error.is_retriable() {

@@ -58,6 +58,8 @@ pub(crate) struct State {
     pub(crate) has_faults: bool,
     /// The latest error that is being retried, and its time.
     pub(crate) problem: Option<(Duration, String)>,
+    /// The warnings for the observer, which takes them at each tick.
+    pub(crate) warnings: Vec<String>,
     /// The first error that has stopped the run.
     pub(crate) failure: Option<AdminError>,
 }

@@ -49,6 +49,8 @@ pub trait Observer {
     fn is_interrupted(&mut self) -> bool;
     /// Receives the state about once a second.
     fn progress(&mut self, progress: &Progress);
+    /// Receives a warning on which the user may want to act before the run ends.
+    fn warn(&mut self, warning: String);
 }
 
 pub(crate) fn thread_error(cause: impl Display) -> AdminError {
@@ -85,7 +87,7 @@ pub(crate) fn with_load(
             }
         }
         for index in 0..plan.producer_count {
-            spawn(scope, shared, "bench-producer", move || producer::run(shared, index));
+            load.producers.push(spawn(scope, shared, "bench-producer", move || producer::run(shared, index)));
         }
         load.drain(Phase::Preparing);
         let results = if load.is_stopped() { (Vec::new(), None) } else { drive(&mut load) };
@@ -143,6 +145,10 @@ fn spawn<'scope>(
     started.map_err(|error| shared.fail(thread_error(error))).ok()
 }
 
+fn has_ended(thread: Option<&ScopedJoinHandle<'_, ()>>) -> bool {
+    thread.is_none_or(ScopedJoinHandle::is_finished)
+}
+
 fn conclude(shared: &Shared<'_>, is_at_end: bool) -> Verification {
     let mut total = Verification::default();
     for (partition, ledger) in shared.ledgers.iter().enumerate() {
@@ -155,6 +161,7 @@ fn conclude(shared: &Shared<'_>, is_at_end: bool) -> Verification {
 struct Threads<'a> {
     shared: &'a Shared<'a>,
     observer: &'a mut dyn Observer,
+    producers: Vec<Option<ScopedJoinHandle<'a, ()>>>,
     consumers: Vec<Option<ScopedJoinHandle<'a, ()>>>,
     /// Whether the consumers have reached the end of every log since the last acknowledgement.
     is_at_end: bool,
@@ -173,6 +180,7 @@ impl<'a> Threads<'a> {
         Self {
             shared,
             observer,
+            producers: Vec::new(),
             consumers: Vec::new(),
             is_at_end: false,
             reported: Default::default(),
@@ -202,6 +210,10 @@ impl<'a> Threads<'a> {
                 reason: format!("{cause}; run 'chronik status', or raise --max-stall"),
             });
         }
+        let warnings = std::mem::take(&mut shared.state.lock().warnings);
+        for warning in warnings {
+            self.observer.warn(warning);
+        }
         if self.observer.is_interrupted() {
             shared.stop();
         }
@@ -223,12 +235,19 @@ impl<'a> Threads<'a> {
     /// Returns whether the consumers can no longer be expected to reach the end.
     fn gives_up(&mut self) -> bool {
         let now = self.shared.now();
-        let has_ended = |consumer: &Option<ScopedJoinHandle<'_, ()>>| {
-            consumer.as_ref().is_none_or(ScopedJoinHandle::is_finished)
-        };
         self.shared.is_stopped()
             && (*self.give_up_at.get_or_insert(now + self.shared.plan.timeout) <= now
-                || self.consumers.iter().any(has_ended))
+                || self.consumers.iter().map(Option::as_ref).any(has_ended))
+    }
+
+    /// Returns whether a producer may still receive an acknowledgement, which it also does until it notices a stop.
+    fn is_producing(&self) -> bool {
+        if self.shared.is_stopped() {
+            return !self.producers.iter().map(Option::as_ref).all(has_ended);
+        }
+        let state = self.shared.state.lock();
+        state.finished_count < self.shared.plan.producer_count
+            || state.counts.acknowledged < state.counts.sent
     }
 
     /// Waits until the consumers have reached the logs' current ends. Returns those, unless it gives up.
@@ -307,14 +326,9 @@ impl Load for Threads<'_> {
 
     fn drain(&mut self, phase: Phase) {
         let shared = self.shared;
-        while !self.is_stopped() {
-            let state = shared.state.lock();
-            let (counts, has_finished) = (state.counts, state.finished_count == shared.plan.producer_count);
-            drop(state);
-            if has_finished && counts.acknowledged == counts.sent {
-                break;
-            }
-            self.tick(Duration::MAX, phase, counts.acknowledged);
+        // A record that is acknowledged after the ends were listed could remain unread, and would count as lost.
+        while self.is_producing() && !self.gives_up() {
+            self.tick(Duration::MAX, phase, self.sample().1.acknowledged);
         }
         let ends = self.await_ends(phase);
         self.is_at_end = ends.is_some();

@@ -110,6 +110,10 @@ impl Topic {
         configs.retain(|(_, value)| value.is_some());
         let mut count = self.partition_count.min(CREATED_AT_ONCE_MAX);
         let (names, replicas) = (std::slice::from_ref(&self.name), self.replica_count.try_into().ok());
+        let was_absent = is_random
+            || Layout::fetch(client, [&self.name], Deadline::after(timeout)).is_ok_and(|layout| {
+                layout.topics.get(self.name.as_str()).is_none_or(|topic| topic.partitions.is_empty())
+            });
         let created = create_each_topic(
             client,
             names,
@@ -119,26 +123,49 @@ impl Topic {
             false,
             Deadline::after(timeout),
         );
-        // After a timeout the topic may exist, but only a random name proves that it is this run's.
-        match created.inspect_err(|_| self.is_owned = is_random)?.pop() {
-            Some(Creation::Created(topic)) => (self.is_owned, self.warnings) = (true, topic.warnings),
-            Some(Creation::Exists(name, _)) => {
-                return Err(AdminError::Invalid(format!(
-                    "topic {name} already exists, and nothing was written to it; choose another name, or add \
-                     --use-existing to add the benchmark's records to it"
-                )));
-            }
-            Some(Creation::Failed(_, error)) => {
-                self.is_owned = is_random && has_code(&error, ErrorCode::RequestTimedOut);
-                return Err(error);
-            }
-            None => return Err(AdminError::no_topic(&self.name)),
-        }
+        self.adopt(created.map(|mut results| results.pop()), is_random, was_absent)?;
         while count < self.partition_count {
             count = self.partition_count.min(count + CREATED_AT_ONCE_MAX);
             add_partitions(client, &self.name, wire_index(count), false, Deadline::after(timeout))?;
         }
         Ok(())
+    }
+
+    /// Decides whether the topic is this run's. After a timeout or a resent request, only a random name proves that.
+    fn adopt(
+        &mut self,
+        created: Result<Option<Creation>, AdminError>,
+        is_random: bool,
+        was_absent: bool,
+    ) -> Result<(), AdminError> {
+        let uncertain = match created {
+            Ok(Some(Creation::Created(topic))) => {
+                (self.is_owned, self.warnings) = (true, topic.warnings);
+                return Ok(());
+            }
+            Ok(Some(Creation::Exists(..))) if is_random => {
+                self.is_owned = true;
+                return Ok(());
+            }
+            Ok(Some(Creation::Exists(name, _))) if !was_absent => {
+                return Err(AdminError::Invalid(format!(
+                    "topic {name} already exists, and nothing was written to it; choose another name, or add \
+                     --use-existing to add the benchmark's records to it"
+                )));
+            }
+            Ok(Some(Creation::Failed(_, error))) if !has_code(&error, ErrorCode::RequestTimedOut) => {
+                return Err(error);
+            }
+            Ok(Some(Creation::Exists(_, error) | Creation::Failed(_, error))) | Err(error) => error,
+            Ok(None) => AdminError::no_topic(&self.name),
+        };
+        // The cluster may also finish the creation after the deletion has found nothing.
+        self.is_owned = is_random;
+        let remedy = format!(
+            "the request may have created the topic; if it remains and is unused, run 'chronik topic delete {}'",
+            shell_quote(&self.name)
+        );
+        Err(with_remedy(&uncertain, &remedy))
     }
 
     /// Deletes the group, and the topic if the run has created it. Returns an error for each that remains.
@@ -202,5 +229,47 @@ fn with_remedy(error: &AdminError, remedy: &str) -> AdminError {
         AdminError::Unavailable { operation, reason }
     } else {
         AdminError::Rejected { operation, reason }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether the run continues, whether it owns the topic, and whether its error names the deletion.
+    fn adopt(created: Result<Creation, AdminError>, is_random: bool, was_absent: bool) -> [bool; 3] {
+        let mut topic = Topic::new(&Destination::Existing("load".to_owned()), false).unwrap();
+        let error = topic.adopt(created.map(Some), is_random, was_absent).err();
+        [
+            error.is_none(),
+            topic.is_owned,
+            error.is_some_and(|it| it.to_string().contains("topic delete load")),
+        ]
+    }
+
+    fn error(code: ErrorCode) -> AdminError {
+        AdminError::rejected("cannot create load".to_owned(), code.code(), None)
+    }
+
+    #[test]
+    fn a_topic_from_a_resent_request_is_used_if_its_name_is_random_and_is_named_otherwise() {
+        let exists = || Creation::Exists("load".to_owned(), error(ErrorCode::TopicAlreadyExists));
+        assert_eq!(adopt(Ok(exists()), true, true), [true, true, false]);
+        assert_eq!(adopt(Ok(exists()), false, true), [false, false, true]);
+        assert_eq!(adopt(Ok(exists()), false, false), [false, false, false]);
+    }
+
+    #[test]
+    fn a_topic_is_named_after_a_timeout_but_not_after_a_refusal() {
+        let failed = |code| Creation::Failed("load".to_owned(), error(code));
+        for is_random in [false, true] {
+            let silence = AdminError::Client(chronik_client::ClientError::NodeAway(1));
+            assert_eq!(adopt(Err(silence), is_random, true), [false, is_random, true]);
+            assert_eq!(
+                adopt(Ok(failed(ErrorCode::RequestTimedOut)), is_random, true),
+                [false, is_random, true]
+            );
+            assert_eq!(adopt(Ok(failed(ErrorCode::PolicyViolation)), is_random, true), [false; 3]);
+        }
     }
 }

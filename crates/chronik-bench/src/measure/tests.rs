@@ -201,3 +201,13 @@ fn a_stopped_measurement_has_its_figures_but_no_verdict() {
     let measured = stopped(Duration::from_millis(7_050)).unwrap();
     assert_eq!((measured.is_sustained, measured.total.duration_ms), (None, 5_000));
 }
+
+#[test]
+fn a_measurement_that_stops_during_a_stall_omits_the_delayed_records() {
+    for (stop_s, expected) in [(9, (0, false)), (14, (401, true)), (20, (0, false))] {
+        let mut model =
+            Model { stop_at: seconds(stop_s), ..Model::with_stall(1_000, seconds(10)..seconds(15)) };
+        let measured = measure(&mut model, window(100, 60), None).unwrap();
+        assert_eq!((measured.untimed_count, measured.omits_delayed_records()), expected);
+    }
+}

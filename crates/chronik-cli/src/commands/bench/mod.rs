@@ -96,4 +96,9 @@ impl Observer for Terminal<'_> {
     fn progress(&mut self, progress: &Progress) {
         self.reporter.report(progress.elapsed_ms, &clean(&print::progress(progress, self.record_bytes)));
     }
+
+    fn warn(&mut self, warning: String) {
+        self.reporter.clear();
+        warn([warning]);
+    }
 }

@@ -80,7 +80,7 @@ pub(super) fn report(
         if let Some(measured) = &report.measurement {
             measurement(&mut session.output, plan, topic, measured)?;
         }
-        if report.verification.acknowledged_count > 0 {
+        if report.verification.acknowledged_count > 0 || report.verification.has_faults() {
             verification(&mut session.output, &report.verification, report.retry_count)?;
         }
     }
@@ -216,6 +216,11 @@ fn warnings(plan: &Plan, report: &Report) -> Vec<String> {
         warnings.push(format!(
             "the latencies are too low, because they omit {} that could not be sent in time; lower --rate",
             counted(measured.unsent_count, "record")
+        ));
+    } else if measured.omits_delayed_records() {
+        warnings.push(format!(
+            "the latencies are too low, because they omit {} still delayed when the run ended",
+            counted(measured.untimed_count, "record")
         ));
     }
     let lowest_failed =
