@@ -20,7 +20,7 @@ from share_client import share_group_lags
 from streams_client import describe_streams_group
 
 import wire
-from cluster import retried
+from cluster import eventually, retried
 
 # The prefix of internal topics. Their records are not listed: clients do not produce to them, and the group entries
 # cover the contents of `__consumer_offsets`.
@@ -36,6 +36,18 @@ def read(bootstrap: str) -> Contents:
     """Read the table, in a deterministic order."""
     # kafka-python's admin client does not retry while a coordinator loads, or while a leader moves.
     return retried(lambda: _read(bootstrap), lambda error: getattr(error, "retriable", False))
+
+
+def _known_lags(address: str, group: str) -> dict[str, int]:
+    """A lag is -1 while the partition's leader moves."""
+    lags: dict[str, int] = {}
+
+    def are_known() -> bool:
+        lags.update(share_group_lags(address, group))
+        return -1 not in lags.values()
+
+    eventually(f"the lags of {group} are known", are_known)
+    return lags
 
 
 def _read(bootstrap: str) -> Contents:
@@ -64,7 +76,7 @@ def _read(bootstrap: str) -> Contents:
             listed = {(group["group_id"], group["protocol_type"]) for _ in range(3) for group in admin.list_groups()}
             for group, protocol in sorted(listed):
                 if protocol == "share":
-                    found[f"lag of share group {group}"] = share_group_lags(first, group)
+                    found[f"lag of share group {group}"] = _known_lags(first, group)
                     continue
                 if protocol == "streams":
                     found[f"streams group {group}"] = describe_streams_group(first, group)
