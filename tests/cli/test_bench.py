@@ -186,7 +186,7 @@ def test_without_a_rate_the_highest_sustained_one_is_found(tool: Tool) -> None:
 
 
 def test_backlog_workload_pauses_its_consumers_and_catches_up(tool: Tool) -> None:
-    options = ("-w", "omb-backlog", "--rate", "400", "--backlog", "1MiB", "--warm-up", "0s", "-d", "5s")
+    options = ("-w", "omb-backlog", "--rate", "400", "--backlog", "1MiB", "--warm-up", "0s", "-d", "20s")
     report = tool.json("bench", *options, *LONG_TIMEOUTS)
     assert [report[f"{it}_count"] for it in ("partition", "producer", "consumer")] == [100, 4, 4]
     measured = report["measurement"]
