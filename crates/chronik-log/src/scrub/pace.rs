@@ -113,26 +113,26 @@ mod tests {
             rate / 1e6
         };
         let rates: Vec<f64> = (1..=100_000).rev().map(step).collect();
-        format!("{:.0} h, {:.0} and {:.0} MB/s", as_f64(now.0) / 3.6e6, rates[0], rates[50_000])
+        format!("{:.1} h, {:.0} and {:.0} MB/s", as_f64(now.0) / 3.6e6, rates[0], rates[50_000])
     }
 
     /// The largest disk of the sizing page has 17 TB.
     #[test]
     fn a_pass_over_a_large_disk_ends_within_a_day() {
         for has_fetches in [false, true] {
-            assert_eq!(pass(None, 17_000 * GB, has_fetches), "22 h, 2 and 220 MB/s");
+            assert_eq!(pass(None, 17_000 * GB, has_fetches), "21.7 h, 2 and 220 MB/s");
         }
     }
 
     #[test]
     fn a_small_node_keeps_the_usual_rate_and_yields_to_fetches() {
-        assert_eq!(pass(None, 100 * GB, false), "2 h, 2 and 17 MB/s");
-        assert_eq!(pass(None, 100 * GB, true), "13 h, 2 and 2 MB/s");
+        assert_eq!(pass(None, 100 * GB, false), "1.7 h, 2 and 17 MB/s");
+        assert_eq!(pass(None, 100 * GB, true), "13.2 h, 2 and 2 MB/s");
     }
 
     #[test]
     fn no_pass_exceeds_the_maximum_rate() {
-        assert_eq!(pass(None, 50_000 * GB, true), "52 h, 2 and 268 MB/s");
-        assert_eq!(pass(Some(80e6), 17_000 * GB, true), "59 h, 10 and 80 MB/s");
+        assert_eq!(pass(None, 50_000 * GB, true), "52.0 h, 2 and 268 MB/s");
+        assert_eq!(pass(Some(80e6), 17_000 * GB, true), "59.2 h, 10 and 80 MB/s");
     }
 }
