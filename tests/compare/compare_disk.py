@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import subprocess
 import tempfile
 import time
 import uuid
@@ -44,14 +42,9 @@ def pinging(site: Site, sample: Sample) -> Iterator[None]:
 @contextlib.contextmanager
 def tailing(site: Site, topic: str, sample: Sample) -> Iterator[None]:
     """Add the end-to-end latency of a producer and a consumer to a sample."""
-    command = site.system.command("latency", topic, "-size 100 -rate 200 -seconds 240 -until-eof")
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env={}) as clients:
-        assert clients.stdout
-        expect("first line of the tailing clients", clients.stdout.readline(), b"\n")
+    with site.system.latency_during(topic, "-size 100 -rate 200 -seconds 240", {}) as tail:
         yield
-        output = clients.communicate()[0]
-    expect("exit code of the tailing clients", clients.returncode, 0)
-    sample["tail_p99_ms"] = json.loads(output)["p99_ms"]
+    sample["tail_p99_ms"] = tail["p99_ms"]
 
 
 @contextlib.contextmanager

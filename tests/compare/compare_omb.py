@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import subprocess
+import statistics
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -17,8 +16,6 @@ from compare_operations import await_isr
 from compare_site import Site
 from compare_tools import Options, Runner, Sample, Samples, touch_page_cache
 from compare_zones import NODE_IDS, await_nodes
-
-from checks import expect
 
 VALUE_BYTES = 1024
 RATE = 20_000
@@ -84,22 +81,16 @@ def topic_of(site: Site, workload: Workload) -> contextlib.AbstractContextManage
 
 def across_fault(site: Site, topic: str, flags: str, seconds: float, fault: Callable[[Site, str], None]) -> Sample:
     """Run a load for this time, or until its fault has ended."""
-    command = site.system.command("latency", topic, f"{flags} -seconds {LOAD_MAX_S} -until-eof")
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env={"GOGC": "400"}) as clients:
-        assert clients.stdout
-        expect("first line of the load", clients.stdout.readline(), b"\n")
+    with site.system.latency_during(topic, f"{flags} -seconds {LOAD_MAX_S}", {"GOGC": "400"}) as sample:
         began = time.monotonic()
         time.sleep(seconds * EVENT_SHARE)
         fault(site, topic)
         # The margin ensures that the last record was due.
         time.sleep(max(0, began + 1.01 * seconds - time.monotonic()))
-        output = clients.communicate()[0]
     for node in site.system.nodes:
         if not node.alive():
             node.start()
     await_nodes(site)
-    expect("exit code of the load", clients.returncode, 0)
-    sample: Sample = json.loads(output)
     return sample
 
 
@@ -135,8 +126,8 @@ def run(sites: list[Site], case: str) -> Samples:
     workload, highest = WORKLOADS[case], Samples()
     if workload is HIGHEST:
         highest = alternate({it.system.name: partial(highest_rate, it) for it in sites}, sites[0].options.rounds)
-        rates = sorted(highest[sites[-1].system.name]["highest_s"])
-        workload = replace(workload, rate=max(1, round(rates[len(rates) // 2] / 2)))
+        rate = statistics.median_high(highest[sites[-1].system.name]["highest_s"])
+        workload = replace(workload, rate=max(1, round(rate / 2)))
     samples = alternate({it.system.name: partial(at_fixed_rate, it, workload) for it in sites}, 1)
     return {name: highest.get(name, {}) | metrics for name, metrics in samples.items()}
 

@@ -100,6 +100,18 @@ class System:
         return result
 
     @contextlib.contextmanager
+    def latency_during(self, topic: str, flags: str, environment: dict[str, str]) -> Iterator[Sample]:
+        """Run the latency load until the block ends. The sample then receives its result."""
+        command, sample = self.command("latency", topic, f"{flags} -until-eof"), Sample()
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment) as clients:
+            assert clients.stdout
+            expect("first line of the latency load", clients.stdout.readline(), b"\n")
+            yield sample
+            output = clients.communicate()[0]
+        expect("exit code of the latency load", clients.returncode, 0)
+        sample |= json.loads(output)
+
+    @contextlib.contextmanager
     def topic(self, flags: str) -> Iterator[str]:
         """Create a topic, and delete it afterwards."""
         name = f"load{time.monotonic_ns()}"
