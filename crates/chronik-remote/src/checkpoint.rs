@@ -194,9 +194,12 @@ pub async fn read_info(store: &Store, id: CheckpointId) -> Result<CheckpointInfo
     Ok(read_header(store, id).await?.info)
 }
 
-/// Downloads only the lineage of a checkpoint's image.
-pub(crate) async fn read_lineage(store: &Store, id: CheckpointId) -> Result<Lineage, RemoteError> {
-    Ok(read_header(store, id).await?.lineage.unwrap_or_default())
+/// Downloads only a checkpoint's header, with the lineage of its image.
+pub(crate) async fn read_lineage(
+    store: &Store,
+    id: CheckpointId,
+) -> Result<(CheckpointInfo, Lineage), RemoteError> {
+    read_header(store, id).await.map(|header| (header.info, header.lineage.unwrap_or_default()))
 }
 
 async fn read_header(store: &Store, id: CheckpointId) -> Result<Header, RemoteError> {

@@ -151,7 +151,7 @@ impl Examiner {
             let mut outcome = Ok(());
             for (result, &id) in join_all(reads).await.into_iter().zip(chunk) {
                 match unless_lost(result) {
-                    Ok(Some(lineage)) if !is_own(image, id, lineage) => suspects.push((id, lineage)),
+                    Ok(Some((_, lineage))) if !is_own(image, id, lineage) => suspects.push((id, lineage)),
                     Ok(_) => drop(self.examined.insert(id)),
                     Err(error) => outcome = Err(error),
                 }

@@ -4,6 +4,8 @@
 //! checkpoint that lands late and precedes it has therefore expired too. Everything of earlier generations stays until
 //! the current one has such a checkpoint, so that a restore or a takeover can be undone.
 //!
+//! Only the cluster's own checkpoints show what is garbage. A pass that lists one of a copy of the cluster deletes nothing.
+//!
 //! A pass visits the partitions whose heads have changed since the previous oldest checkpoint. A sweep visits all.
 
 mod partition;
@@ -13,7 +15,7 @@ mod topics;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead};
+use chronik_metadata::{Lineage, MetadataImage, PartitionKey, RemoteHead};
 use chronik_types::MonotonicMs;
 use futures_util::future::join_all;
 
@@ -53,7 +55,7 @@ pub struct Cleanup {
     store: Store,
     retention_ms: u64,
     /// The headers of the listed checkpoints that were read.
-    infos: BTreeMap<CheckpointId, CheckpointInfo>,
+    headers: BTreeMap<CheckpointId, (CheckpointInfo, Lineage)>,
     /// The oldest checkpoint of the last pass that visited partitions.
     previous: Option<Checkpoint>,
     /// The partitions that may have garbage even by that checkpoint.
@@ -68,7 +70,7 @@ impl Cleanup {
         Self {
             store,
             retention_ms,
-            infos: BTreeMap::new(),
+            headers: BTreeMap::new(),
             previous: None,
             unfinished: BTreeSet::new(),
             next_sweep: MonotonicMs(0),
@@ -91,10 +93,19 @@ impl Cleanup {
     ) -> Result<Report, RemoteError> {
         let (generation, mut report) = (image.remote_generation(), Report::default());
         let mut expired = checkpoint::list(&self.store).await?;
-        self.infos.retain(|id, _| expired.binary_search(id).is_ok());
+        // Whose these are, only a later image shows.
+        expired.retain(|id| id.generation != generation || id.index <= image.applied_index().get());
+        self.headers.retain(|id, _| expired.binary_search(id).is_ok());
         let first_own = expired.partition_point(|id| id.generation < generation);
         if expired.last().is_none_or(|newest| newest.generation != generation) {
             return Ok(report);
+        }
+        for &id in expired.split_at(first_own).1 {
+            if unless_lost(self.header(id).await)?
+                .is_some_and(|(_, lineage)| !image.has_had(id.index, lineage))
+            {
+                return Ok(report);
+            }
         }
         let oldest_id = self.find_oldest(expired.split_at(first_own).1).await?;
         let mut retained = expired.split_off(expired.partition_point(|id| Some(*id) < oldest_id));
@@ -137,12 +148,16 @@ impl Cleanup {
     }
 
     async fn info(&mut self, id: CheckpointId) -> Result<CheckpointInfo, RemoteError> {
-        if let Some(info) = self.infos.get(&id) {
-            return Ok(*info);
+        Ok(self.header(id).await?.0)
+    }
+
+    async fn header(&mut self, id: CheckpointId) -> Result<(CheckpointInfo, Lineage), RemoteError> {
+        if let Some(header) = self.headers.get(&id) {
+            return Ok(*header);
         }
-        let info = checkpoint::read_info(&self.store, id).await?;
-        self.infos.insert(id, info);
-        Ok(info)
+        let header = checkpoint::read_lineage(&self.store, id).await?;
+        self.headers.insert(id, header);
+        Ok(header)
     }
 
     /// Deletes the redundant ones of a generation's retained checkpoints.

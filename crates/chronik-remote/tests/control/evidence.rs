@@ -103,6 +103,22 @@ fn copies_that_start_together_both_find_the_fork_also_after_a_restart() {
 }
 
 #[test]
+fn cleanup_that_lists_the_checkpoint_of_a_copy_deletes_nothing() {
+    let mut original = running();
+    let mut copy = original.copy();
+    elect(&copy, 2);
+    copy.upload(partition(1, 0), 1);
+    copy.checkpoint(1);
+    advance(&original, 10);
+    original.upload(partition(1, 0), 1);
+    original.checkpoint(1_000);
+    let (before, image) = (original.bucket.keys(""), original.image());
+    let mut cleanup = chronik_remote::cleanup::Cleanup::new(original.store(), 500);
+    run(cleanup.pass(MonotonicMs(0), &image, async { Some(original.image()) })).unwrap();
+    assert_eq!(original.bucket.keys(""), before);
+}
+
+#[test]
 fn running_cluster_never_takes_the_checkpoint_of_its_snapshot_for_its_own_future() {
     let (mut original, mut examiner) = (running(), Examiner::default());
     assert_eq!(examine(&mut examiner, &original, true), None);
