@@ -240,9 +240,12 @@ impl<K: Ord + Clone> Fetcher<K> {
         while let Some((_, key)) = self.delayed.first().filter(|(at, _)| *at <= now).cloned() {
             self.update(&key, |slot| slot.resume_at = None);
         }
-        if self.paused_count == self.partitions.len() {
-            return None;
-        }
+        (self.paused_count < self.partitions.len()).then(|| self.begin_request())
+    }
+
+    /// Returns the next request even if there is nothing to fetch. None may be in flight.
+    pub fn begin_request(&mut self) -> FetchPlan<K> {
+        debug_assert!(!self.is_in_flight, "one request is in flight at a time");
         let mut plan = FetchPlan {
             session_id: self.session_id,
             session_epoch: self.session_epoch,
@@ -279,7 +282,7 @@ impl<K: Ord + Clone> Fetcher<K> {
             plan.fetch.rotate_left(next);
         }
         self.is_in_flight = true;
-        Some(plan)
+        plan
     }
 
     /// Handles a response that carries `session_id`, which is 0 if the leader granted no session.

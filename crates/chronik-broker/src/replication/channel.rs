@@ -189,7 +189,8 @@ impl ReplicaFetchers {
         if state.fetcher.is_in_flight() {
             return;
         }
-        if state.fetcher.is_empty() {
+        let is_connecting = channel.is_connecting();
+        if state.is_unused() && !is_connecting {
             self.windows.reset(&mut state.window);
             state.load = None;
             return;
@@ -214,7 +215,8 @@ impl ReplicaFetchers {
         if channel.kind == ChannelKind::InitialSync {
             self.pause_if_disk_is_low(now.monotonic, &mut state);
         }
-        let Some(plan) = state.fetcher.next_request(now.monotonic) else {
+        let plan = state.fetcher.next_request(now.monotonic);
+        let Some(plan) = plan.or_else(|| is_connecting.then(|| state.fetcher.begin_request())) else {
             if let Some(resume) = state.fetcher.next_resume() {
                 self.rearm(&mut state, channel, resume);
             }
@@ -227,6 +229,7 @@ impl ReplicaFetchers {
             state.unconfirmed.extend(plan.fetch.iter().map(|(key, _)| *key));
             CATCH_UP_WAIT_MS
         };
+        let max_wait_ms = if is_connecting { 0 } else { max_wait_ms };
         let [partition_bytes, response_bytes] =
             self.windows.limits(&state.window, self.initial_response_bytes(channel));
         let throttled_bytes = state.throttled_bytes_max(channel.kind);

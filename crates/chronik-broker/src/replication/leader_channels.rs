@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use chronik_metadata::{ConfigResource, MetadataImage};
 use chronik_types::{NodeId, Now};
@@ -40,6 +40,8 @@ pub(super) struct LeaderChannels {
     /// Whether a fetch has failed since the last one succeeded.
     pub(super) has_failed: AtomicBool,
     assigned_count: AtomicUsize,
+    /// The [`Channel::bit`] of each unused channel that must get a response before any partition moves.
+    connecting: AtomicU64,
     /// No other lock is taken under this one.
     spread: Mutex<Spread>,
     initial_sync: Mutex<ChannelState>,
@@ -54,6 +56,7 @@ impl LeaderChannels {
             partition_count: AtomicUsize::new(0),
             has_failed: AtomicBool::new(false),
             assigned_count: AtomicUsize::new(0),
+            connecting: AtomicU64::new(0),
             spread: Mutex::default(),
             initial_sync: Mutex::default(),
             catch_up: Default::default(),
@@ -71,6 +74,11 @@ impl LeaderChannels {
     /// Returns the catch-up channel for mirrors. A promotion begins a new leader epoch, which assigns them again.
     pub(super) fn assign_mirror(self: &Arc<Self>) -> Channel {
         self.channel(ChannelKind::CatchUp, MIRROR_FETCHER)
+    }
+
+    /// Whether moves wait for a channel to connect.
+    pub(super) fn is_connecting(&self) -> bool {
+        self.connecting.load(Ordering::Acquire) != 0
     }
 
     /// Returns all channels.
@@ -115,6 +123,20 @@ impl Channel {
             ChannelKind::CatchUp => PeerChannel::CatchUp(self.fetcher),
             ChannelKind::Main => PeerChannel::Main(self.fetcher),
         }
+    }
+
+    fn bit(&self) -> u64 {
+        match self.kind {
+            ChannelKind::InitialSync => 0,
+            ChannelKind::CatchUp => 1 << (2 * self.fetcher),
+            ChannelKind::Main => 2 << (2 * self.fetcher),
+        }
+    }
+
+    /// Whether moves wait for this channel's next response, so that it sends a request even without partitions.
+    pub(super) fn is_connecting(&self) -> bool {
+        self.leader.connecting.load(Ordering::Acquire) & self.bit() != 0
+            && 0 < self.leader.partition_count.load(Ordering::Relaxed)
     }
 
     /// Whether this channel's partitions are spread over the leader's fetchers.
@@ -186,19 +208,26 @@ impl ReplicaFetchers {
                 channel.leader.node
             );
             self.reassign(&channel.leader);
-            for channel in channel.leader.all() {
-                self.send_next(now, &channel);
-            }
+            channel.leader.all().for_each(|channel| self.send_next(now, &channel));
         }
     }
 
-    /// Assigns a leader's partitions to its fetchers again. Each moves before its channel's next request.
+    /// Records a response, and starts the moves if they waited for it alone. No channel may be locked.
+    pub(super) fn set_connected(self: &Arc<Self>, now: Now, channel: &Channel) {
+        let bit = channel.bit();
+        if channel.is_connecting() && channel.leader.connecting.fetch_and(!bit, Ordering::AcqRel) == bit {
+            channel.leader.all().for_each(|channel| self.send_next(now, &channel));
+        }
+    }
+
+    /// Assigns a leader's partitions to its fetchers again. They move once the fetchers that receive them are connected.
     fn reassign(&self, leader: &Arc<LeaderChannels>) {
         // A partition that is being followed is not in its channel yet.
         let _blocked = self.blocked.lock();
         let count = self.fetcher_count(leader);
         leader.assigned_count.store(0, Ordering::Relaxed);
-        for (key, followed) in self.followed.lock().iter_mut() {
+        let (mut all_followed, mut receivers) = (self.followed.lock(), BTreeSet::new());
+        for (key, followed) in all_followed.iter_mut() {
             if followed.catch_up.leader.node != leader.node || !followed.catch_up.is_spread() {
                 continue;
             }
@@ -206,10 +235,14 @@ impl ReplicaFetchers {
             let leaves_for = (next.fetcher != followed.catch_up.fetcher).then_some(next.fetcher);
             let mut is_fetched = false;
             followed.catch_up.visit_fetcher(|state| is_fetched |= state.set_leaving(*key, leaves_for));
-            if !is_fetched {
+            if is_fetched {
+                receivers.extend(leaves_for);
+            } else {
                 // It gets there after its initial sync.
                 followed.catch_up = next;
             }
         }
+        let unused = leader.all().filter(|it| receivers.contains(&it.fetcher) && it.lock().is_unused());
+        leader.connecting.store(unused.fold(0, |bits, channel| bits | channel.bit()), Ordering::Release);
     }
 }

@@ -108,6 +108,16 @@ impl MockLeader {
         }
     }
 
+    /// Responds to the requests without partitions, with which unused channels connect.
+    fn connect(&self) {
+        let is_empty = |session: &Session| session.done.is_some() && session.partitions.is_empty();
+        let channels: Vec<_> = self.0.lock().iter().filter(|it| is_empty(it.1)).map(|it| *it.0).collect();
+        for channel in channels {
+            assert_eq!(self.0.lock()[&channel].request.max_wait_ms, 0);
+            self.respond(channel, BUSY, 0..0, &PartitionData::default());
+        }
+    }
+
     /// The fetch offsets of a topic in all requests in flight.
     fn offsets(&self, topic_id: TopicId) -> Vec<i64> {
         let sessions = self.0.lock();

@@ -3,6 +3,9 @@
 //! A partition leaves a channel only between a response and the next request. So that channel has applied all that it
 //! has asked for, and the other fetcher's first request carries the acknowledgement. A partition that is in sync enters an
 //! idle main channel. Otherwise it enters through the catch-up channel, because the main one's request may be parked.
+//!
+//! No partition moves until the unused channels that may receive one have had a response to an empty request. So producers
+//! never wait for a name lookup or a handshake because of a move.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,20 +26,25 @@ impl ChannelState {
         is_here
     }
 
-    fn can_move(&self) -> bool {
-        !self.leaving.is_empty() && !self.fetcher.is_in_flight()
+    /// Whether this channel has no partitions, and so may have no connection.
+    pub(in crate::replication) fn is_unused(&self) -> bool {
+        self.fetcher.is_empty()
+    }
+
+    fn can_move(&self, channel: &Channel) -> bool {
+        !self.leaving.is_empty() && !self.fetcher.is_in_flight() && !channel.leader.is_connecting()
     }
 }
 
 impl ReplicaFetchers {
     /// Moves the partitions that are assigned to other fetchers, unless the channel has a request in flight.
     pub(super) fn move_leaving(self: &Arc<Self>, now: Now, channel: &Channel) {
-        if !channel.lock().can_move() {
+        if !channel.lock().can_move(channel) {
             return;
         }
         let mut followed = self.followed.lock();
         let mut from = channel.lock();
-        if !from.can_move() {
+        if !from.can_move(channel) {
             return;
         }
         let mut fetchers = BTreeSet::new();

@@ -103,11 +103,13 @@ impl ReplicaFetchers {
         let count_max =
             if 1 < state.fetcher.len() { config.replica_fetchers.min(REPLICA_FETCHERS_MAX) } else { 1 };
         drop(state);
-        if let Some(load) = load {
+        // While partitions wait to move, a channel's load says nothing about the present number of fetchers.
+        if let Some(load) = load.filter(|_| !channel.leader.is_connecting()) {
             self.change_spread(self.cluster.clock.now(), channel, |spread| {
                 spread.adapt(applied_at, load, config.replica_fetcher_bytes_per_ms, count_max);
             });
         }
+        self.set_connected(now, channel);
         if channel.leader.has_failed.swap(false, Ordering::AcqRel)
             && let Some(lasted_ms) = self.unreachable.succeeded(now.monotonic, leader)
         {

@@ -47,6 +47,7 @@ impl Follower {
     /// Replicates one batch per partition, and returns the fetches that it took. Each batch must be acknowledged without
     /// waiting for a parked request of a main channel.
     fn produce(&self, batch_bytes: usize) -> usize {
+        self.leader.connect();
         self.fixture.advance(ROUND_MS);
         let offset = self.end_offset.replace(self.end_offset.get() + 1);
         let value_bytes = batch_bytes.saturating_sub(batch("").len()).try_into().unwrap();
@@ -154,10 +155,31 @@ fn slow_transfers_and_full_responses_of_a_fixed_size_count_as_work() {
 fn partition_moves_only_after_its_response_and_the_new_fetcher_acknowledges_it() {
     let Follower { fixture, leader, .. } = Follower::new(large_node(), 2);
     set_config(&fixture, "num.replica.fetchers", "2");
+    leader.connect();
     assert_eq!(leader.spread(), [2]);
     leader.respond(MAIN, BUSY, 0..2, &record(0, 1));
     assert_eq!((leader.spread(), leader.offsets(BUSY)), (vec![1, 1], vec![1, 1]));
-    assert!(!leader.0.lock().contains_key(&PeerChannel::CatchUp(1)), "it must not wait behind a backlog");
+    assert_eq!(
+        leader.0.lock()[&PeerChannel::CatchUp(1)].request_count,
+        1,
+        "it must not wait behind a backlog"
+    );
+}
+
+#[test]
+fn partitions_stay_and_no_fetcher_is_added_until_the_new_fetcher_has_connected() {
+    let Follower { fixture, leader, .. } = Follower::new(scaled(large_node()), 8);
+    for offset in 0..40 {
+        fixture.advance(ROUND_MS);
+        leader.respond(MAIN, BUSY, 0..8, &record(offset, 1_000));
+        leader.respond(PeerChannel::Main(1), BUSY, 0..0, &PartitionData::default());
+        assert_eq!(leader.0.lock()[&MAIN].partitions.len(), 8);
+        assert_eq!(leader.offsets(BUSY), [offset + 1; 8]);
+    }
+    assert_eq!(leader.spread(), [8, 0]);
+    leader.connect();
+    leader.respond(MAIN, BUSY, 0..0, &PartitionData::default());
+    assert_eq!(leader.spread(), [4, 4]);
 }
 
 #[test]
@@ -165,6 +187,7 @@ fn partition_that_is_stopped_before_or_after_its_move_is_not_fetched() {
     for has_moved in [false, true] {
         let Follower { fixture, leader, .. } = Follower::new(large_node(), 2);
         set_config(&fixture, "num.replica.fetchers", "2");
+        leader.connect();
         if has_moved {
             leader.settle();
         }
@@ -180,12 +203,15 @@ fn lagging_partition_keeps_its_throttle_and_stays_off_the_main_channel_when_it_m
     set_config(&fixture, "follower.replication.throttled.rate", "1000");
     create_with_isr(&fixture, BUSY, 2, &[("follower.replication.throttled.replicas", "*")], &[NodeId(2)]);
     set_config(&fixture, "num.replica.fetchers", "2");
+    leader.connect();
     leader.respond(CATCH_UP, BUSY, 0..2, &PartitionData { high_watermark: 9, ..record(0, 5_000) });
     assert!(leader.offsets(BUSY).is_empty());
     fixture.advance(20_000);
     leader.settle();
     assert_eq!(leader.offsets(BUSY), [1, 1]);
-    assert_eq!(leader.0.lock().keys().copied().collect::<Vec<_>>(), [CATCH_UP, PeerChannel::CatchUp(1)]);
+    let sessions = leader.0.lock();
+    let used = sessions.iter().filter(|it| !it.1.partitions.is_empty()).map(|it| *it.0);
+    assert_eq!(used.collect::<Vec<_>>(), [CATCH_UP, PeerChannel::CatchUp(1)]);
 }
 
 #[test]
