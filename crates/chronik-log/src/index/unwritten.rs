@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use chronik_disk::DiskFile;
 
+use super::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::scan::BatchWalker;
 use crate::segment::Segment;
 
@@ -33,6 +34,22 @@ impl Segment {
     pub(crate) fn detect_dropped_entries(&mut self) {
         let written = self.offset_index.last_on_disk().map_or(0, |last| u64::from(last.position));
         self.lacks_entries = written < self.size_bytes.saturating_sub(self.bytes_since_index);
+    }
+
+    /// Takes the entries that a checkpoint does not list from the files, to which a later roll has written all. That
+    /// saves reading their batches. Takes none unless the time index reaches the segment's largest timestamp.
+    pub(crate) fn take_rolled_entries(&mut self, offset_file: &dyn DiskFile, time_file: &dyn DiskFile) {
+        let mut offsets = unlisted::<OffsetEntry>(offset_file, self.offset_index.on_disk_count());
+        let mut times = unlisted::<TimeEntry>(time_file, self.time_index.on_disk_count());
+        let latest = times.last().copied().or(self.time_index.last());
+        if latest.map_or(-1, |it| it.timestamp) < self.max_timestamp {
+            return;
+        }
+        let is_listed = |relative: u32| self.base_offset.saturating_add(relative.into()) < self.next_offset;
+        offsets.truncate(offsets.iter().take_while(|it| is_listed(it.relative_offset)).count());
+        times.truncate(times.iter().take_while(|it| is_listed(it.relative_offset)).count());
+        self.offset_index.add_written(&offsets);
+        self.time_index.add_written(&times);
     }
 
     /// Restores the entries that a crash has dropped. If the batches cannot be read, the indexes stay sparser.
@@ -77,4 +94,12 @@ impl Segment {
         }
         (found.next_offset == self.next_offset).then_some(found)
     }
+}
+
+/// Reads the entries after the `listed` ones: as many as a checkpoint leaves in memory, and the next.
+fn unlisted<E: IndexEntry>(file: &dyn DiskFile, listed: u32) -> Vec<E> {
+    let mut bytes = vec![0; (UNWRITTEN_ENTRIES_MAX + 1) * E::BYTES];
+    let read = file.read_at(&mut bytes, u64::from(listed) * E::BYTES as u64);
+    bytes.truncate(read.unwrap_or(0));
+    bytes.chunks_exact(E::BYTES).map_while(E::decode).collect()
 }

@@ -84,6 +84,14 @@ impl Recovery<'_> {
             }
             return self.rescan_known(&segment, len, next_base, base_offset);
         }
+        if is_last_known && next_base.is_some() {
+            let open = |extension| {
+                self.dir.open(&self.dir.file_path(&self.partition, base_offset, extension), OpenMode::Read)
+            };
+            if let (Ok(offsets), Ok(times)) = (open(names::INDEX), open(names::TIME_INDEX)) {
+                segment.take_rolled_entries(&*offsets, &*times);
+            }
+        }
         if !self.indexes_are_complete(&segment)? {
             self.rebuild_indexes(&mut segment)?;
         } else if is_last_known {

@@ -98,6 +98,23 @@ fn a_kill_does_not_change_the_index_files() {
     }
 }
 
+#[test]
+fn a_start_after_a_roll_does_not_read_the_batches_whose_entries_the_checkpoint_lacks() {
+    let config = LogConfig { segment_bytes: 500_000, ..LogConfig::default() };
+    let node = Node::new(config.clone());
+    for (count, now_ms) in [(2, Some(5_000)), (30, Some(10_000)), (5, None)] {
+        for _ in 0..count {
+            let log = node.log();
+            append(&log, batch(timestamp(log.log_end_offset().get()), &[&vec![7; 14_000]])).unwrap();
+        }
+        now_ms.inspect(|&now_ms| _ = node.manager.maintain(now_at(now_ms)));
+    }
+    assert_eq!(index_len(&node), 34, "the segment has rolled");
+    node.disk.crash(Crash::Process);
+    let read_bytes = observed_on(node.disk.clone(), config, "boot-1").1.read_bytes();
+    assert!(read_bytes < 5 * 14_000 * 11 / 10, "{read_bytes} bytes");
+}
+
 fn assert_lookups(log: &Log) {
     for offset in 0..log.log_end_offset().get() {
         assert_eq!(read_from(log, offset, 1).first_offset, Offset(offset));
