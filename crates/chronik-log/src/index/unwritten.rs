@@ -37,19 +37,25 @@ impl Segment {
     }
 
     /// Takes the entries that a checkpoint does not list from the files, to which a later roll has written all. That
-    /// saves reading their batches. Takes none unless the time index reaches the segment's largest timestamp.
+    /// saves reading their batches. Takes none unless they are in order, and reach the segment's largest timestamp.
     pub(crate) fn take_rolled_entries(&mut self, offset_file: &dyn DiskFile, time_file: &dyn DiskFile) {
-        let mut offsets = unlisted::<OffsetEntry>(offset_file, self.offset_index.on_disk_count());
-        let mut times = unlisted::<TimeEntry>(time_file, self.time_index.on_disk_count());
-        let latest = times.last().copied().or(self.time_index.last());
-        if latest.map_or(-1, |it| it.timestamp) < self.max_timestamp {
-            return;
+        let offsets = unlisted::<OffsetEntry>(offset_file, self.offset_index.on_disk_count());
+        let times = unlisted::<TimeEntry>(time_file, self.time_index.on_disk_count());
+        let are_in_order = (self.offset_index.last().iter().chain(&offsets))
+            .is_sorted_by(|a, b| a.relative_offset < b.relative_offset && a.position < b.position)
+            && (self.time_index.last().iter().chain(&times))
+                .is_sorted_by(|a, b| a.relative_offset < b.relative_offset && a.timestamp < b.timestamp);
+        let is_earlier = |relative: u32| self.base_offset.saturating_add(relative.into()) < self.next_offset;
+        let (offsets, _) = offsets.split_at(offsets.partition_point(|it| is_earlier(it.relative_offset)));
+        let (times, later) = times.split_at(times.partition_point(|it| is_earlier(it.relative_offset)));
+        let taken_max = times.last().copied().or(self.time_index.last()).map_or(-1, |it| it.timestamp);
+        let is_complete = taken_max == self.max_timestamp
+            || taken_max < self.max_timestamp
+                && later.first().is_some_and(|it| self.max_timestamp < it.timestamp);
+        if are_in_order && is_complete {
+            self.offset_index.add_written(offsets);
+            self.time_index.add_written(times);
         }
-        let is_listed = |relative: u32| self.base_offset.saturating_add(relative.into()) < self.next_offset;
-        offsets.truncate(offsets.iter().take_while(|it| is_listed(it.relative_offset)).count());
-        times.truncate(times.iter().take_while(|it| is_listed(it.relative_offset)).count());
-        self.offset_index.add_written(&offsets);
-        self.time_index.add_written(&times);
     }
 
     /// Restores the entries that a crash has dropped. If the batches cannot be read, the indexes stay sparser.
