@@ -152,7 +152,8 @@ impl Examiner {
             for (result, &id) in join_all(reads).await.into_iter().zip(chunk) {
                 match unless_lost(result) {
                     Ok(Some((_, lineage))) if !is_own(image, id, lineage) => suspects.push((id, lineage)),
-                    Ok(_) => drop(self.examined.insert(id)),
+                    Ok(Some(_)) => drop(self.examined.insert(id)),
+                    Ok(None) => {}
                     Err(error) => outcome = Err(error),
                 }
             }

@@ -15,11 +15,10 @@ mod topics;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_metadata::{Lineage, MetadataImage, PartitionKey, RemoteHead};
+use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead};
 use chronik_types::MonotonicMs;
 use futures_util::future::join_all;
 
-use crate::audit::unless_lost;
 use crate::bucket::Store;
 use crate::checkpoint::{self, Checkpoint, CheckpointId, CheckpointInfo};
 use crate::error::RemoteError;
@@ -54,8 +53,8 @@ impl Report {
 pub struct Cleanup {
     store: Store,
     retention_ms: u64,
-    /// The headers of the listed checkpoints that were read.
-    headers: BTreeMap<CheckpointId, (CheckpointInfo, Lineage)>,
+    /// The headers of this generation's listed checkpoints, or why they are unusable.
+    infos: BTreeMap<CheckpointId, Result<CheckpointInfo, RemoteError>>,
     /// The oldest checkpoint of the last pass that visited partitions.
     previous: Option<Checkpoint>,
     /// The partitions that may have garbage even by that checkpoint.
@@ -70,7 +69,7 @@ impl Cleanup {
         Self {
             store,
             retention_ms,
-            headers: BTreeMap::new(),
+            infos: BTreeMap::new(),
             previous: None,
             unfinished: BTreeSet::new(),
             next_sweep: MonotonicMs(0),
@@ -95,21 +94,17 @@ impl Cleanup {
         let mut expired = checkpoint::list(&self.store).await?;
         // Whose these are, only a later image shows.
         expired.retain(|id| id.generation != generation || id.index <= image.applied_index().get());
-        self.headers.retain(|id, _| expired.binary_search(id).is_ok());
+        self.infos.retain(|id, _| expired.binary_search(id).is_ok());
         let first_own = expired.partition_point(|id| id.generation < generation);
         if expired.last().is_none_or(|newest| newest.generation != generation) {
             return Ok(report);
         }
-        for &id in expired.split_at(first_own).1 {
-            if unless_lost(self.header(id).await)?
-                .is_some_and(|(_, lineage)| !image.has_had(id.index, lineage))
-            {
-                return Ok(report);
-            }
+        if !self.read_headers(expired.split_at(first_own).1, image).await? {
+            return Ok(report);
         }
-        let oldest_id = self.find_oldest(expired.split_at(first_own).1).await?;
+        let oldest_id = self.find_oldest()?;
         let mut retained = expired.split_off(expired.partition_point(|id| Some(*id) < oldest_id));
-        self.thin(&mut retained, generation).await?;
+        self.thin(&mut retained).await?;
         let Some(oldest_id) = oldest_id else { return Ok(report) };
         let oldest = match self.previous.clone().filter(|previous| previous.id() == oldest_id) {
             Some(previous) => previous,
@@ -126,20 +121,38 @@ impl Cleanup {
         Ok(report)
     }
 
+    /// Reads the headers that are new or were unusable. Returns false if one is not the cluster's own.
+    async fn read_headers(
+        &mut self,
+        ids: &[CheckpointId],
+        image: &MetadataImage,
+    ) -> Result<bool, RemoteError> {
+        for &id in ids {
+            if self.infos.get(&id).is_some_and(Result::is_ok) {
+                continue;
+            }
+            match checkpoint::read_lineage(&self.store, id).await {
+                Ok((_, lineage)) if !image.has_had(id.index, lineage) => return Ok(false),
+                Err(error) if !error.is_unusable() => return Err(error),
+                header => drop(self.infos.insert(id, header.map(|(info, _)| info))),
+            }
+        }
+        Ok(true)
+    }
+
     /// The oldest checkpoint to retain, once one is old enough.
-    async fn find_oldest(&mut self, ids: &[CheckpointId]) -> Result<Option<CheckpointId>, RemoteError> {
-        let Some(&newest) = ids.last() else { return Ok(None) };
-        let newest_ms = self.info(newest).await?.taken_at_ms;
+    fn find_oldest(&self) -> Result<Option<CheckpointId>, RemoteError> {
+        let Some((_, newest)) = self.infos.last_key_value() else { return Ok(None) };
+        let newest_ms = newest.clone()?.taken_at_ms;
         let (expiry_ms, plausible_ms) = (
             newest_ms.saturating_sub_unsigned(self.retention_ms),
             newest_ms.saturating_add_unsigned(self.retention_ms),
         );
         let mut oldest = self.previous.as_ref().map(Checkpoint::id);
-        for &id in ids {
-            match self.info(id).await.map(|info| info.taken_at_ms) {
+        for (&id, info) in &self.infos {
+            match info.as_ref().map(|info| info.taken_at_ms) {
                 Ok(time_ms) if time_ms <= expiry_ms => oldest = oldest.max(Some(id)),
                 Ok(time_ms) if time_ms <= plausible_ms && oldest < Some(id) => break,
-                Err(error) if !error.is_unusable() => return Err(error),
                 // A checkpoint without a credible time expires with a later one.
                 Ok(_) | Err(_) => {}
             }
@@ -147,25 +160,10 @@ impl Cleanup {
         Ok(oldest)
     }
 
-    async fn info(&mut self, id: CheckpointId) -> Result<CheckpointInfo, RemoteError> {
-        Ok(self.header(id).await?.0)
-    }
-
-    async fn header(&mut self, id: CheckpointId) -> Result<(CheckpointInfo, Lineage), RemoteError> {
-        if let Some(header) = self.headers.get(&id) {
-            return Ok(*header);
-        }
-        let header = checkpoint::read_lineage(&self.store, id).await?;
-        self.headers.insert(id, header);
-        Ok(header)
-    }
-
     /// Deletes the redundant ones of a generation's retained checkpoints.
-    async fn thin(&mut self, retained: &mut Vec<CheckpointId>, generation: u64) -> Result<(), RemoteError> {
-        let mut readable = Vec::new();
-        for &id in retained.split_at(retained.partition_point(|id| id.generation < generation)).1 {
-            readable.extend(unless_lost(self.info(id).await)?.map(|info| (id, info)));
-        }
+    async fn thin(&self, retained: &mut Vec<CheckpointId>) -> Result<(), RemoteError> {
+        let readable = retained.iter().filter_map(|id| Some((*id, *self.infos.get(id)?.as_ref().ok()?)));
+        let readable: Vec<_> = readable.collect();
         let redundant = thinning::redundant(&readable);
         retained.retain(|id| redundant.binary_search(id).is_err());
         delete(&self.store, redundant.iter().map(|id| id.key()).collect()).await.map(drop)
