@@ -137,8 +137,11 @@ impl LogDir {
     ) -> Result<(), LogError> {
         let (start, position) = (Offset(recovered.next_offset), recovered.size_bytes);
         let failed = |source| LogError::io("set aside the records of", path, source);
-        let walker = BatchWalker::headers(contents, position, len_bytes);
-        let intact = walker.search_after(position, |it| start <= it.base_offset).map_err(failed)?;
+        let mut walker = BatchWalker::headers(contents, position, len_bytes);
+        let follows = |it: &BatchHeader| start <= it.base_offset;
+        // The first batch is intact too if recovery only doubts a field that its checksum does not cover.
+        let first = walker.next_valid(follows).map_err(failed)?;
+        let intact = walker.search_after(position, follows).map_err(failed)?.or(first);
         let Some(intact) = intact else { return Ok(()) };
         let last = last_batch(contents, intact.position..len_bytes).map_err(failed)?.unwrap_or(intact.header);
         let (_changing, temporary) = (self.shared.set_aside.changing.lock(), self.path.join(TEMPORARY));

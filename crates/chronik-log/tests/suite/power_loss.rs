@@ -205,6 +205,22 @@ fn only_a_flipped_epoch_costs_the_last_synced_batch_after_a_reboot() {
 }
 
 #[test]
+fn last_batch_whose_epoch_is_not_confirmed_is_set_aside() {
+    let node = Node::new(LogConfig::default());
+    append_values(&node.log(), 1);
+    node.log().sync().unwrap();
+    let disk = node.disk.clone();
+    disk.corrupt(&segment(0, "log"), 14, 0x40).unwrap();
+    disk.crash(Crash::PowerLoss { seed: 1 });
+    drop(node);
+    let options = ManagerOptions { has_guarantee_format: true, ..options("boot-2") };
+    let node = Node::with_options(disk, LogConfig::default(), options);
+    assert_eq!(node.log().log_end_offset(), Offset(0));
+    let batches = read_set_aside_batches(&node.disk, &dir(), TOPIC_ID, partition().partition).unwrap();
+    assert_eq!(records_of(&batches), [(0, b"value 0".to_vec())]);
+}
+
+#[test]
 fn a_corrupt_segment_whose_index_must_be_rebuilt_is_scanned() {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);
