@@ -23,7 +23,7 @@ cases, by group:
   all         all of these
 
 variables:
-  CHRONIK_BINARY  a chronik-server to measure instead of building one
+  CHRONIK_BINARY  a chronik-server to measure instead of a release build, or with --update-docs the package's
   TMPDIR          the directory for the brokers' data; it needs 5 GB
 """
 
@@ -84,6 +84,8 @@ GROUPS = {
 GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
 ON_CLOUD_DISKS = {*compare_disk.CASES, *compare_zones.STALLS}
 WARM_UP_S = 10.0
+# Cargo names a binary's directory after its profile.
+BUILDS = {"dist": " as packaged", "release": " as a release build"}
 # These cases start their own brokers of each system.
 SEPARATE: dict[str, Callable[[Options, dict[str, Path]], Samples]] = {
     "start": compare_operations.starts,
@@ -187,6 +189,8 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
         others["kafka"] = kafka_libs()
     if given := os.environ.get("CHRONIK_BINARY"):
         binary = Path(given).resolve()
+    elif arguments.update_docs:
+        binary = Path(subprocess.check_output([ROOT / "scripts/build-dist"], text=True).splitlines()[-1])
     else:
         subprocess.run(["cargo", "build", "--release", "--locked", "--bin", "chronik-server"], cwd=ROOT, check=True)
         binary = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release/chronik-server"
@@ -210,7 +214,7 @@ def describe_run(options: Options, programs: dict[str, Path]) -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     file_system = first_line("findmnt", "--noheadings", "--output=FSTYPE", "--target", tempfile.gettempdir())
-    software = [first_line(options.binary, "--version")]
+    software = [first_line(options.binary, "--version") + BUILDS.get(options.binary.parent.name, "")]
     software += re.findall(r"franz-go v\S+", (ROOT / "tests/clients/go/go.mod").read_text())
     if "kafka" in programs:
         version = next(programs["kafka"].glob("kafka_*.jar")).stem.split("-", 1)[1]
