@@ -128,6 +128,9 @@ class UploadingSystem(System):
 
     tool: Tool
 
+    def copy_count(self) -> int:
+        return super().copy_count() + 1
+
     def load(self, action: str, topic: str, flags: str = "") -> Sample:
         result = super().load(action, topic, flags)
         if action == "produce":
@@ -169,7 +172,7 @@ class Writer(contextlib.ExitStack):
         before = self.stored_bytes()
         if not is_warm_up:
             system.settle()
-            touch_page_cache(records * workload.size * len(system.nodes))
+            touch_page_cache(records * workload.size * system.copy_count())
         sample = system.measure(workload.action, self.topic, workload.size, flags)
         after = self.stored_bytes()
         if after > workload.kept_mb_max * MB:

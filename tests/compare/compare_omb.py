@@ -104,7 +104,7 @@ def at_fixed_rate(site: Site, workload: Workload) -> Sample:
         flags += f" -backlog {seconds * EVENT_SHARE}s"
     with topic_of(site, workload) as topic:
         system.settle()
-        touch_page_cache(records * VALUE_BYTES * len(system.nodes))
+        touch_page_cache(records * VALUE_BYTES * system.copy_count())
         if workload.fault:
             sample = across_fault(site, topic, flags, seconds, workload.fault)
         else:

@@ -83,6 +83,10 @@ class System:
     # Flags for every load.
     flags: str = ""
 
+    def copy_count(self) -> int:
+        """Return how often this machine stores each record."""
+        return len(self.nodes)
+
     def command(self, action: str, topic: str, flags: str) -> list[str]:
         """Return a command line of `go-suite load`."""
         address = self.address or self.nodes[0].bootstrap
