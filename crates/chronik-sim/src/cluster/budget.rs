@@ -131,7 +131,7 @@ pub(super) struct Damage {
     pub(super) is_of_only_copy: bool,
     /// Whether it is a flipped bit in a batch, which consumers may read.
     pub(super) is_in_batch: bool,
-    /// That bit. It counts until it is gone, because even in deleted records it can end a recovery.
+    /// The flipped bit in any file of the replica. It counts until it is gone, because the next start may act on it.
     pub(super) flipped: Option<FlippedBit>,
 }
 

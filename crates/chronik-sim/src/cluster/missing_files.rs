@@ -234,9 +234,11 @@ impl World {
             if running.is_some() { "running" } else { "stopped" }
         ));
         let is_in_batch = matches!(target, Target::RecordBit | Target::HeaderBit);
-        if let Some(damage) = self.nodes[node].damages.last_mut().filter(|_| is_in_batch) {
-            damage.is_in_batch = true;
+        if let Some(damage) = self.nodes[node].damages.last_mut().filter(|_| !target.is_of_node()) {
+            damage.is_in_batch = is_in_batch;
             damage.flipped = outcome.ok().flatten();
+        }
+        if is_in_batch {
             self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
         }
         if let Some(incarnation) = running.filter(|_| target.is_of_node()) {
