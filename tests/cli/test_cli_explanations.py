@@ -46,6 +46,8 @@ def test_lone_node_names_the_nodes_that_it_waits_for(binary: Path, is_secured: b
                 assert "node 1 waits for a majority" in error
                 assert "node 2 and node 3" in error
                 assert (str(cluster.raft_ports[1]) in error) != is_secured, "addresses are not for everybody"
+            down_first = Tool(binary, f"{cluster.nodes[2].bootstrap},{first.bootstrap}")
+            assert "node 1 waits for a majority" in down_first.error_text("status", "--timeout", "1s", code=3)
             cluster.nodes[1].spawn()
             assert early.request(wire.API_VERSIONS, 0, b"").i16() == 0, "an early connection is served"
 

@@ -84,7 +84,7 @@ impl fmt::Debug for Client {
 
 impl Client {
     /// Connects to all bootstrap addresses concurrently and uses the first that responds. If none does, returns the
-    /// error of the first address in the list.
+    /// error of the first address in the list that has accepted a connection, or else of the first one.
     pub fn connect(bootstrap: &Bootstrap, deadline: Deadline) -> Result<Self, ClientError> {
         Self::connect_to(bootstrap, None, deadline)
     }
@@ -150,7 +150,7 @@ impl Client {
                 }
             }
         }
-        let first = failures.into_iter().next().map(|(_, error)| error);
+        let first = failures.into_values().min_by_key(ClientError::is_unsent);
         let explain = |error| crate::protocol_probe::explain(error, &bootstrap.security, deadline);
         Err(first.map_or(ClientError::NoAddress, explain))
     }
