@@ -32,7 +32,7 @@ pub enum StoreError {
         source: io::Error,
     },
     /// A file is corrupt.
-    #[error("{} is corrupt at byte {position_bytes}: {reason}; restore the file, or remove this node's metadata directory and let it join again", path.display())]
+    #[error("{} is corrupt at byte {position_bytes}: {reason}; remove this node's metadata directory and let it join again, or restore a single node from its backup", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -51,7 +51,7 @@ pub enum StoreError {
         source: SnapshotError,
     },
     /// There is a snapshot but no log.
-    #[error("snapshot {} has no matching log file; restore the log, or remove both and let this node join again", snapshot.display())]
+    #[error("snapshot {} has no matching log file; remove both and let this node join again, or restore a single node from its backup", snapshot.display())]
     LogMissing {
         /// The snapshot.
         snapshot: PathBuf,
