@@ -201,7 +201,7 @@ def test_signal_verifies_and_removes_the_topic_and_the_group(tool: Tool, number:
         eventually("the group has committed", lambda: run.topic in tool.text("group", "list"))
         report = run.interrupt(number)
     assert (report["is_complete"], report["measurement"]["is_sustained"], faults(report)) == (False, None, {})
-    assert report["verification"]["acknowledged_count"] >= 90
+    assert report["verification"]["acknowledged_count"] >= 90 and report["verification"]["has_checked_ends"]
     expect_removed(tool, run.topic)
 
 
@@ -350,6 +350,8 @@ def test_dead_cluster_fails_the_command_in_bounded_memory_and_the_topic_is_named
         assert peak and int(peak[1]) < 300_000, peak
         report = run.result(3)
     assert not report["is_complete"] and "no progress for 15 seconds" in report["error"], report
+    assert not report["verification"]["has_checked_ends"], report
+    assert "node 1 no longer reports its free space" in run.messages.read_text()
     assert f"the topic remains; run 'chronik topic delete {run.topic}" in run.messages.read_text()
     assert "the latencies are too low" in run.messages.read_text()
 

@@ -52,10 +52,17 @@ pub(crate) fn run(shared: &Shared<'_>) -> Result<(), AdminError> {
         let layout = Layout { nodes: shared.client.nodes(), ..Layout::default() };
         for (node, usage) in disks(shared.client, &layout, Some(&[]), Deadline::after(CHECK_INTERVAL)) {
             if misses.note(node, usage.as_ref().is_ok_and(|usage| usage.free_bytes.is_some())) {
-                shared.state.lock().warnings.push(format!(
-                    "node {node} does not report its free space, so the run may fill its disks; the check requires \
-                     DESCRIBE on the cluster, and Kafka 3.3 or later"
-                ));
+                let warning = if initial.0.keys().any(|(known, _)| *known == node) {
+                    format!(
+                        "node {node} no longer reports its free space; it is checked again once it responds"
+                    )
+                } else {
+                    format!(
+                        "node {node} does not report its free space, so the run may fill its disks; the check requires \
+                         DESCRIBE on the cluster, and Kafka 3.3 or later"
+                    )
+                };
+                shared.state.lock().warnings.push(warning);
             }
             for dir in usage.iter().flat_map(|usage| &usage.dirs) {
                 dir.disk_free_bytes

@@ -35,6 +35,8 @@ pub struct Verification {
     pub corrupt_count: u64,
     /// The acknowledged records that the consumers had not reached when the run ended early.
     pub unverified_count: u64,
+    /// Whether the final check ran, which compares the end of each log with the acknowledged records.
+    pub has_checked_ends: bool,
     /// The descriptions of some faults.
     pub examples: Vec<String>,
 }

@@ -150,7 +150,7 @@ fn has_ended(thread: Option<&ScopedJoinHandle<'_, ()>>) -> bool {
 }
 
 fn conclude(shared: &Shared<'_>, is_at_end: bool) -> Verification {
-    let mut total = Verification::default();
+    let mut total = Verification { has_checked_ends: is_at_end, ..Verification::default() };
     for (partition, ledger) in shared.ledgers.iter().enumerate() {
         ledger.lock().conclude(partition, is_at_end, &mut total);
     }

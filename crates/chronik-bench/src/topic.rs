@@ -72,7 +72,8 @@ impl Topic {
     ) -> Result<(), AdminError> {
         let deadline = || Deadline::after(plan.timeout);
         for node in client.nodes() {
-            client.open(node.id, deadline())?;
+            let remedy = "a run begins only if every node that the cluster lists is reachable";
+            client.open(node.id, deadline()).map_err(|error| with_remedy(&error.into(), remedy))?;
         }
         if let Some(group) = &self.group {
             coordinator(client, group, deadline())

@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     #[arg(short, long, value_enum, value_name = "NAME")]
     workload: Option<Workload>,
     /// Offer this many records per second, or bytes such as 50MB/s; 'max' finds the highest sustained rate. [default: max]
-    #[arg(long, alias = "throughput", value_name = "RATE", value_parser = rate)]
+    #[arg(long, alias = "throughput", value_name = "RATE", value_parser = rate, allow_negative_numbers = true)]
     rate: Option<Rate>,
     /// Multiply the rate and the backlog by this factor.
     #[arg(long, value_name = "FACTOR", value_parser = factor)]
@@ -185,6 +185,9 @@ impl Arguments {
             timeout: timeout.min(SPAN_MAX),
             stall_max: self.max_stall,
         };
+        if plan.stall_max.min(plan.duration) < 5 * plan.linger {
+            return usage("--linger must be at most a fifth of --duration and of --max-stall");
+        }
         Ok((plan, destination))
     }
 
@@ -200,7 +203,8 @@ impl Arguments {
 }
 
 fn rate(text: &str) -> Result<Rate, String> {
-    if text == "max" {
+    // `kafka-producer-perf-test` uses -1 for no limit.
+    if ["max", "-1"].contains(&text) {
         return Ok(Rate::Highest);
     }
     let records = parse_integer(text.strip_suffix("/s").unwrap_or(text)).map(Rate::Records);
@@ -263,6 +267,7 @@ mod tests {
         for (options, rate) in [
             ("", None),
             ("-w omb-16 --rate max", None),
+            ("--throughput -1", None),
             ("--rate 50,000", Some(50_000)),
             ("--rate 70/s", Some(70)),
             ("--rate 1MB/s --size 100", Some(10_000)),
@@ -283,6 +288,8 @@ mod tests {
             ("-w omb-backlog --rate max", "require a fixed rate"),
             ("--size 31", "32 B to 8 MiB"),
             ("--duration 0s", "1s to 1y"),
+            ("--linger 3s --duration 3s", "a fifth of"),
+            ("--linger 1s --max-stall 2s", "a fifth of"),
             ("--producers 0", "from 1 to 64"),
             ("orders", "--topic"),
             ("--use-existing", "--topic"),

@@ -77,8 +77,14 @@ pub(super) fn report(
             error: error.map(ToString::to_string),
         })?;
     } else {
+        let sustained = report.search.iter().filter(|it| it.is_sustained);
         if let Some(measured) = &report.measurement {
             measurement(&mut session.output, plan, topic, measured)?;
+        } else if let Some(rate) = sustained.map(|it| it.offered_records_per_second).max() {
+            let rate = with_separators(rate);
+            session
+                .output
+                .line(&format!("Stopped early, after a short trial had sustained {rate} records/s."))?;
         }
         if report.verification.acknowledged_count > 0 || report.verification.has_faults() {
             verification(&mut session.output, &report.verification, report.retry_count)?;
@@ -194,8 +200,10 @@ fn verification(output: &mut Output, verified: &Verification, retry_count: u64) 
         for example in &verified.examples {
             output.line(&format!("  {example}"))?;
         }
-    } else {
+    } else if verified.has_checked_ends {
         output.line(&format!("Verified {acknowledged}: none is lost, duplicated or reordered."))?;
+    } else {
+        output.line(&format!("Read {acknowledged}, but could not check that the logs still have them."))?;
     }
     if verified.unverified_count > 0 {
         output.line(&format!(
