@@ -483,6 +483,12 @@ impl Log {
         self.holes.lock().first().copied().map(Offset)
     }
 
+    /// The offset below which the records are known to be deleted. Files store this instead of the log start offset, which
+    /// a lost first segment raises too: recovery would otherwise delete the records that were fetched again.
+    pub(crate) fn deleted_below(&self) -> Offset {
+        self.log_start_offset().min(self.hole().unwrap_or(Offset(i64::MAX)))
+    }
+
     /// The first hole at or after the log start offset. Such a hole is real data loss, regardless of the leader's log
     /// start offset.
     pub fn hole_within(&self) -> Option<Offset> {
@@ -504,7 +510,12 @@ impl Log {
     pub fn clear_holes_before_start(&self) -> Result<(), LogError> {
         let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
-        self.retain_holes(|hole| self.log_start_offset().get() <= hole)
+        let start = self.log_start_offset();
+        if self.deleted_below() < start {
+            let _writer = self.writer.lock();
+            self.journal_log_start(start.get())?;
+        }
+        self.retain_holes(|hole| start.get() <= hole)
     }
 
     /// The caller holds `segments_lock` and has checked that the log is open. Otherwise the directory name may belong

@@ -180,7 +180,7 @@ impl Log {
         let _writer = self.writer.lock();
         match self.check_usable() {
             Ok(()) => {
-                self.dir.write_deferred_start(&self.partition, self.topic_id(), self.log_start_offset().get())
+                self.dir.write_deferred_start(&self.partition, self.topic_id(), self.deleted_below().get())
             }
             Err(LogError::Closed) => Ok(()),
             Err(error) => Err(error),

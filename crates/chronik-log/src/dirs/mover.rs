@@ -268,7 +268,7 @@ fn publish(copy: &LogCopy) -> Result<(), LogError> {
     let (log, target) = (&copy.log, &copy.target);
     target.write_deferred_deletion(&log.partition)?;
     target.write_journal_entry(&log.partition, TopicId::ZERO, JournalEntryKind::Delete, 0)?;
-    let start = log.log_start_offset().get();
+    let start = log.deleted_below().get();
     target.write_journal_entry(&log.partition, log.topic_id(), JournalEntryKind::LogStart, start)?;
     let mut segments: Vec<_> = {
         let view = log.view.lock();

@@ -91,6 +91,36 @@ fn segment_of_a_moved_log_becomes_a_hole_if_it_is_deleted_after_a_kill_and_befor
     assert_eq!((manager.get(&partition()).unwrap().hole(), manager.has_lost_records()), (Some(gone), true));
 }
 
+#[test]
+fn lost_first_segment_that_is_fetched_again_stays_if_the_journal_is_lost_too() {
+    for is_moved in [true, false] {
+        let mut machine = Machine::new(small_segments());
+        let manager = machine.start();
+        machine.create(&manager, &partition(), A, 50);
+        manager.maintain(now_at(120_000));
+        machine.crash(Crash::Process);
+        machine.disks[A].remove_file(&Path::new(A).join(format!("orders-0/{:020}.log", 0))).unwrap();
+        let manager = machine.start();
+        if is_moved {
+            move_to(&manager, B);
+        } else {
+            manager.maintain(now_at(120_000));
+        }
+        machine.crash(Crash::Process);
+        let log = machine.start().get(&partition()).unwrap();
+        log.truncate_fully_and_start_at(now_at(0), log.hole().unwrap()).unwrap();
+        append_values(&log, 50);
+        log.sync().unwrap();
+        let (dir, disk) = (log.log_dir().to_owned(), machine.disks[if is_moved { B } else { A }].clone());
+        machine.crash(Crash::PowerLoss { seed: 1 });
+        let names = disk.read_dir(&dir).unwrap().into_iter().map(|entry| entry.name);
+        let journal = names.filter(|name| name.starts_with("chronik-journal")).max().unwrap();
+        disk.remove_file(&dir.join(journal)).unwrap();
+        let start = machine.start().get(&partition()).unwrap().log_start_offset();
+        assert_eq!(start, Offset::ZERO, "moved: {is_moved}");
+    }
+}
+
 /// KAFKA-16082 and KAFKA-16297. The failure of a disk is followed by more appends, unless it takes the log offline.
 #[test]
 fn crash_or_disk_failure_at_each_step_leaves_one_current_replica() {
