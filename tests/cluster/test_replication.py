@@ -173,7 +173,7 @@ def test_replica_with_a_hole_in_its_log_fetches_the_missing_records(binary: Path
             written_s = time.time()
             victim = next(node for node in cluster.nodes if node is not leader_of(cluster, "holes", 0))
             # A missing segment is detected through the checkpoint, so wait until it lists the oldest segments.
-            eventually("there is a new checkpoint", lambda: checkpoint_s(victim) > written_s)
+            eventually("there is a new checkpoint", lambda: victim.checkpoint_s() > written_s)
             victim.kill()
             gone, short = closed_segments(victim, "holes", 0)[1], closed_segments(victim, "holes", 1)[0]
             gone.unlink()
@@ -188,12 +188,6 @@ def test_replica_with_a_hole_in_its_log_fetches_the_missing_records(binary: Path
             )
             load.check()
         await_equal_replicas(cluster, "holes")
-
-
-def checkpoint_s(node: Node) -> float:
-    """Return when a node wrote its newest checkpoint, in seconds since the epoch."""
-    paths = [path for path in node.data_dir.glob("chronik-checkpoint*") if path.suffix != ".tmp"]
-    return max((path.stat().st_mtime for path in paths), default=0.0)
 
 
 def closed_segments(node: Node, topic: str, index: int) -> list[Path]:

@@ -8,6 +8,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from cli_tool import Tool
 from disk_faults import injected
 from power_cuts import boot, kill_together
 from tracked_topic import MIN_ISR_2, TOPIC, TrackedTopic
@@ -90,6 +91,28 @@ def test_killed_leader_with_a_shortened_segment_costs_no_record(binary: Path, ar
         # The quorum needs the leader, so it is not fenced for being late.
         boot(cluster, leader, followers[-1])
         topic.check()
+
+
+def test_status_reports_the_only_replica_that_is_shortened_after_a_kill(binary: Path) -> None:
+    def is_checkpointed() -> bool:
+        topic.write(1)
+        return written_s < node.checkpoint_s()
+
+    with Cluster(binary, [1]) as cluster:
+        cluster.start()
+        topic, [node] = TrackedTopic(cluster), cluster.nodes
+        topic.write(100)
+        [segment] = node.segment_files(TOPIC, 0)
+        kept_bytes = segment.stat().st_size
+        topic.write(100)
+        written_s = segment.stat().st_mtime
+        eventually("a checkpoint has the records", is_checkpointed)
+        node.kill()
+        os.truncate(segment, kept_bytes)
+        node.start()
+        topic.write(1)
+        done = Tool(binary, cluster.bootstrap).run("status")
+        assert done.returncode == 10 and f"offsets of {TOPIC}-0, and no other" in done.stdout.decode(), done
 
 
 @pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])

@@ -295,6 +295,11 @@ class Node(Chronik):
         """The segments of a partition on this node's disk, the oldest first."""
         return sorted((self.data_dir / f"{topic}-{index}").glob("*.log"))
 
+    def checkpoint_s(self) -> float:
+        """Return when this node wrote its newest checkpoint, in seconds since the epoch."""
+        paths = [path for path in self.data_dir.glob("chronik-checkpoint*") if path.suffix != ".tmp"]
+        return max((path.stat().st_mtime for path in paths), default=0.0)
+
     def segments(self, topic: str, index: int) -> bytes:
         """Return the concatenated segment files of a partition on this node."""
         return b"".join(path.read_bytes() for path in self.segment_files(topic, index))

@@ -23,6 +23,15 @@ pub(crate) const UNGUARDED: i64 = i64::MIN;
 /// The value of `guarded_below` while it is unknown whether other replicas have the records.
 const AWAITING_REPAIR: i64 = i64::MAX;
 
+/// Committed records that a log has lost at its end, according to its checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LostTail {
+    /// The offset after the last one.
+    pub end: Offset,
+    /// The leader epoch of the last one.
+    pub epoch: LeaderEpoch,
+}
+
 impl LogManager {
     /// The logs that have or had a hole since the start. Its cost does not depend on the other logs.
     pub fn logs_with_losses(&self) -> Vec<Arc<Log>> {
@@ -139,7 +148,12 @@ impl Log {
 
     /// The number of offsets whose loss was accepted since the log was opened.
     pub fn lost_offset_count(&self) -> u64 {
-        self.lost_offset_count.load(Ordering::Relaxed)
+        self.lost_offset_count.load(Ordering::Relaxed) + self.lost_tail_count.load(Ordering::Relaxed)
+    }
+
+    /// Whether the log skips any of those. It reuses the offsets of a [lost tail](Self::lost_tail).
+    pub fn skips_lost_offsets(&self) -> bool {
+        0 < self.lost_offset_count.load(Ordering::Relaxed)
     }
 
     /// Reports the loss of the gaps from `offset` on, although they stay guarded. Returns whether more offsets count
@@ -153,6 +167,22 @@ impl Log {
     pub fn count_lost_offset(&self) {
         self.lost_offset_count.fetch_add(1, Ordering::Relaxed);
         self.dir.shared.record_loss(&self.partition);
+    }
+
+    /// The committed records that this log lacked at its recovery, until it has fetched them again or reported their loss.
+    /// They leave no gap, which would cost several syncs for each log after a power loss.
+    pub fn lost_tail(&self) -> Option<LostTail> {
+        let mut tail = self.lost_tail.lock();
+        tail.take_if(|tail| tail.end <= self.log_end_offset());
+        *tail
+    }
+
+    /// Reports the loss of those records from `offset` on. Returns the offsets that are newly lost.
+    pub fn count_lost_tail_from(&self, offset: Offset) -> Option<Range<Offset>> {
+        let lost = offset..self.lost_tail.lock().take_if(|tail| offset < tail.end)?.end;
+        self.lost_tail_count.store(offset_count(std::slice::from_ref(&lost), offset), Ordering::Relaxed);
+        self.dir.shared.record_loss(&self.partition);
+        Some(lost)
     }
 
     /// Guards the gaps of a new leader. A log that has lost its first segments gets its former log start offset back,

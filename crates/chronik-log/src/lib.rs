@@ -92,6 +92,7 @@ pub use config::{DirOptions, LogConfig, ManagerOptions};
 pub use dirs::{DirRules, FutureReplica, Impairment, LogDirDescription, LogDirs, MoveError, Mover};
 pub use error::{AppendError, LogError, RejectedRecords, SchemaViolations};
 pub use flush::{FlushDone, FlushQueue, SyncClass, SyncExecutor, SyncJob, SyncedBatch, TopicIdSyncDone};
+pub use gaps::LostTail;
 pub use io_mutex::{IoMutex, LockWaiter, set_lock_waiter, wait_for_lock};
 pub use log::{EpochEndOffset, Log};
 pub use lookup::{OffsetQuery, TimestampAndOffset};

@@ -32,6 +32,7 @@ use crate::dirs::slot::DirSlot;
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
 use crate::flush::{FlushDone, Requests, ResumePoint, TopicIdSyncDone};
+use crate::gaps::LostTail;
 use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
 use crate::missing_files::WritePosition;
@@ -102,6 +103,10 @@ pub struct Log {
     pub(crate) guarded_below: AtomicI64,
     /// See [`Log::lost_offset_count`].
     pub(crate) lost_offset_count: AtomicU64,
+    /// See [`Log::lost_tail`].
+    pub(crate) lost_tail: Mutex<Option<LostTail>>,
+    /// The number of its offsets that are reported as lost.
+    pub(crate) lost_tail_count: AtomicU64,
     /// Held while segments are replaced or removed (by truncation, retention, compaction or closing the log), and while
     /// a checkpoint lists them. Taken before all other locks.
     pub(crate) segments_lock: IoMutex<()>,
@@ -206,6 +211,8 @@ pub(crate) struct LogParts {
     pub(crate) epochs_unwritten: bool,
     /// See [`Log::hole`]; sorted.
     pub(crate) holes: Vec<i64>,
+    /// See [`Log::lost_tail`].
+    pub(crate) lost_tail: Option<LostTail>,
 }
 
 impl Log {
@@ -261,6 +268,8 @@ impl Log {
             fetched_past_holes_in: AtomicI32::new(i32::MIN),
             guarded_below: AtomicI64::new(crate::gaps::UNGUARDED),
             lost_offset_count: AtomicU64::new(0),
+            lost_tail: Mutex::new(parts.lost_tail),
+            lost_tail_count: AtomicU64::new(0),
             segments_lock: IoMutex::new(()),
             sync_lock: IoMutex::new(()),
             writer: IoMutex::new(Writer {

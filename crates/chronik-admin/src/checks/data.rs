@@ -111,7 +111,7 @@ pub(super) fn check_lost(scrapes: &[(i32, &str)]) -> Vec<Finding> {
         let (names, counts): (Vec<String>, Vec<u64>) = lost.unzip();
         let count = counts.into_iter().reduce(u64::saturating_add)?;
         let sentence = format!(
-            "node {node} has lost {count} offsets of {}, and no other replica had them: consumers skip them",
+            "node {node} has lost {count} offsets of {}, and no other replica had them: consumers miss their records",
             abbreviated_list(&names)
         );
         let advice =

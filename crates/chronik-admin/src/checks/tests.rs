@@ -548,7 +548,8 @@ fn records_that_a_leader_lacks_are_reported() {
         (1, "# TYPE chronik_log_lost_offsets gauge\n"),
         (2, "chronik_log_lost_offsets{topic=\"a\",partition=\"3\"} 7\n"),
     ];
-    let lost = "node 2 has lost 7 offsets of a-3, and no other replica had them: consumers skip them";
+    let lost =
+        "node 2 has lost 7 offsets of a-3, and no other replica had them: consumers miss their records";
     assert_eq!(messages(data::check_lost(&scrapes)), [lost]);
 
     let scrapes = [(1, "chronik_unissued_id_seen 0\n"), (2, "chronik_unissued_id_seen 1\n")];

@@ -75,7 +75,7 @@ impl Partition {
 
     /// Whether this log may skip offsets because they were lost, instead of deleted or compacted.
     pub(crate) fn may_have_gaps(&self) -> bool {
-        self.had_leader_gaps.load(Ordering::Acquire) || 0 < self.log.lost_offset_count()
+        self.had_leader_gaps.load(Ordering::Acquire) || self.log.skips_lost_offsets()
     }
 
     /// Whether this replica has fetched or adopted all records that it can get back.

@@ -14,8 +14,8 @@ use chronik_disk::DirEntry;
 use super::{LastWriter, Offsets, Recovery};
 use crate::journal::JournalEntryKind;
 use crate::segment::Segment;
-use crate::{LogError, holes, names};
-use chronik_types::TopicId;
+use crate::{LogError, LostTail, holes, names};
+use chronik_types::{LeaderEpoch, Offset, TopicId};
 
 impl Recovery<'_> {
     /// Returns and persists the log's holes: those that this recovery found, and unresolved ones from earlier
@@ -64,6 +64,15 @@ impl Recovery<'_> {
         let holes: Vec<i64> = found.range(..offsets.log_end).copied().collect();
         self.write_hole_file(&holes)?;
         Ok(holes)
+    }
+
+    /// The records below the checkpoint's high watermark that are missing after `log_end`, although no truncation has
+    /// removed them.
+    pub(super) fn lost_tail(&self, log_end: i64) -> Option<LostTail> {
+        let checkpoint = self.prior.checkpoint.as_ref()?;
+        let end = checkpoint.high_watermark.min(self.truncation_offset().unwrap_or(i64::MAX));
+        let epoch = checkpoint.epochs.epoch_for_offset(end.checked_sub(1).filter(|_| log_end < end)?)?;
+        Some(LostTail { end: Offset(end), epoch: LeaderEpoch(epoch) })
     }
 
     /// The holes in the checkpoint that no segment has filled since. The `hole` file may be deleted or corrupt.

@@ -288,6 +288,7 @@ impl Recovery<'_> {
         }
         self.remove_segments(&lost)?;
         let offsets = self.recover_offsets(&mut segments)?;
+        let lost_tail = self.lost_tail(offsets.log_end);
         self.complete_epochs(&segments, offsets.log_start)?;
         let holes = self.recover_holes(&segments, &offsets)?;
         self.remove_orphans(&segments)?;
@@ -343,6 +344,7 @@ impl Recovery<'_> {
             ),
             epochs_unwritten,
             holes,
+            lost_tail,
         };
         let must_be_synced = self.config.flush_messages.is_some();
         let log = Log::new(Arc::clone(self.dir), self.partition, topic_id, self.config, parts);

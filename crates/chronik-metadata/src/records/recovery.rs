@@ -229,6 +229,12 @@ impl PartitionImage {
         later.find_map(|it| it.lacks(epoch, offset.get())).unwrap_or(false)
     }
 
+    /// The lowest log end offset with which such a leader was elected after `epoch`, if it has reported one.
+    pub fn elected_end_after(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let later = self.elected_logs.iter().filter(|it| epoch.get() < it.leader_epoch);
+        later.filter(|it| it.report != LogReport::default()).map(|it| Offset(it.report.end_offset)).min()
+    }
+
     pub(super) fn retain_rebooted(&mut self, stays: impl Fn(&Self, &NodeId) -> bool) {
         if !self.rebooted.is_empty() {
             self.rebooted = self.rebooted.iter().copied().filter(|node| stays(self, node)).collect();

@@ -128,10 +128,12 @@ impl World {
         self.wait_for_tables();
     }
 
-    /// Checks that no record is lost silently, once the replicas have compared what they have set aside.
+    /// Checks that no record is lost silently, once the replicas have compared what they have set aside, and that no loss
+    /// is reported inside the budget.
     fn check_losses(&mut self) {
         let find = |world: &Self| world.checkers.find_silent_loss(&world.nodes);
-        if let Some(text) = self.run_while(CONVERGENCE_MS_MAX, find) {
+        let false_report = self.checkers.find_reported_loss().filter(|_| self.counts.budget.beyond == 0);
+        if let Some(text) = false_report.or_else(|| self.run_while(CONVERGENCE_MS_MAX, find)) {
             self.checkers.report(Rule::Survivors, text);
         }
     }

@@ -76,6 +76,11 @@ impl Outage {
         self.0.nodes[node].process.as_ref()?.logs.get(&TopicPartition::new(TOPIC, 0))
     }
 
+    /// The number of lost offsets that each node reports.
+    fn lost_counts(&self) -> [u64; 3] {
+        [0, 1, 2].map(|node| self.log(node).map_or(0, |log| log.lost_offset_count()))
+    }
+
     /// The leader's high watermark.
     fn served_count(&self) -> Option<u64> {
         let leader = self.0.newest_image()?.topic(TOPIC)?.partition(PartitionIndex(0))?.leader?;
@@ -124,6 +129,20 @@ fn records_of_stopped_nodes_survive_the_shortened_log_of_a_killed_one() {
         outage.kill_and_shorten(2, kept_count);
         outage.start(&[2, 0, 1]);
         assert_eq!(outage.served_count(), Some(RECORD_COUNT), "{kept_count} kept");
+    }
+}
+
+#[test]
+fn committed_records_that_all_replicas_have_lost_are_reported() {
+    for damage in [Outage::kill_and_shorten, Outage::cut_power] {
+        for (kept_counts, lost_count) in [([4, 6, 5], 4), ([4, RECORD_COUNT, 5], 0)] {
+            let mut outage = Outage::new(quiet());
+            outage.pass(CHECKPOINT_MS_MAX);
+            kept_counts.into_iter().enumerate().for_each(|(node, kept)| damage(&mut outage, node, kept));
+            outage.start(&[1, 0, 2]);
+            assert_eq!(outage.served_count(), Some(RECORD_COUNT - lost_count));
+            assert_eq!(outage.lost_counts(), [lost_count; 3]);
+        }
     }
 }
 

@@ -101,6 +101,12 @@ impl Checkers {
         self.survivors.reported.extend(reported.map(|log| PartitionKey::of(&log)));
     }
 
+    /// Describes a partition for which `status` has reported lost offsets.
+    pub(in crate::cluster) fn find_reported_loss(&self) -> Option<String> {
+        let key = self.survivors.reported.first()?;
+        Some(format!("{}-{}: a loss is reported inside the budget", self.topic_name(*key), key.partition))
+    }
+
     /// Describes a loss that `status` does not report, or a record that is set aside needlessly.
     pub(in crate::cluster) fn find_silent_loss(&self, nodes: &[Node]) -> Option<String> {
         let scans = self.history.calls.iter().filter_map(|call| match &call.operation {
