@@ -110,9 +110,9 @@ def test_status_reports_the_only_replica_that_is_shortened_after_a_kill(binary: 
         node.kill()
         os.truncate(segment, kept_bytes)
         node.start()
-        topic.write(1)
-        done = Tool(binary, cluster.bootstrap).run("status")
-        assert done.returncode == 10 and f"offsets of {TOPIC}-0, and no other" in done.stdout.decode(), done
+        tool = Tool(binary, cluster.bootstrap)
+        eventually("the loss is reported", lambda: f"of {TOPIC}-0, and no other" in tool.run("status").stdout.decode())
+        assert tool.run("status").returncode == 10
 
 
 @pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])

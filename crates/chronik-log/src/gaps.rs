@@ -33,7 +33,7 @@ pub struct LostTail {
 }
 
 impl LogManager {
-    /// The logs that have or had a hole since the start. Its cost does not depend on the other logs.
+    /// The logs that have or had a hole or a lost tail since the start. Its cost does not depend on the other logs.
     pub fn logs_with_losses(&self) -> Vec<Arc<Log>> {
         let partitions = self.shared.losses.lock().clone();
         partitions.iter().filter_map(|partition| self.get(partition)).collect()
@@ -169,20 +169,29 @@ impl Log {
         self.dir.shared.record_loss(&self.partition);
     }
 
-    /// The committed records that this log lacked at its recovery, until it has fetched them again or reported their loss.
-    /// They leave no gap, which would cost several syncs for each log after a power loss.
+    /// The committed records that this log lacked at its recovery, until they are [settled](Self::settle_lost_tail). They
+    /// leave no gap, which would cost several syncs for each log after a power loss.
     pub fn lost_tail(&self) -> Option<LostTail> {
-        let mut tail = self.lost_tail.lock();
-        tail.take_if(|tail| tail.end <= self.log_end_offset());
-        *tail
+        *self.lost_tail.lock()
     }
 
-    /// Reports the loss of those records from `offset` on. Returns the offsets that are newly lost.
-    pub fn count_lost_tail_from(&self, offset: Offset) -> Option<Range<Offset>> {
-        let lost = offset..self.lost_tail.lock().take_if(|tail| offset < tail.end)?.end;
-        self.lost_tail_count.store(offset_count(std::slice::from_ref(&lost), offset), Ordering::Relaxed);
-        self.dir.shared.record_loss(&self.partition);
+    /// Forgets those records if the log has them again. Reports and returns the offsets that are lost instead: those that
+    /// a later epoch has taken, and those from `leader_end` on, where a leader has begun.
+    pub fn settle_lost_tail(&self, leader_end: Option<Offset>) -> Option<Range<Offset>> {
+        let mut slot = self.lost_tail.lock();
+        let (tail, log_end) = ((*slot)?, self.log_end_offset());
+        let replaced =
+            self.end_offset_for_epoch(tail.epoch).map(|it| it.end_offset).filter(|it| *it < log_end);
+        let from = replaced.into_iter().chain(leader_end).min().filter(|from| *from < tail.end);
+        slot.take_if(|_| from.is_some() || tail.end <= log_end);
+        let lost = from?..tail.end;
+        self.lost_tail_count.store(offset_count(std::slice::from_ref(&lost), lost.start), Ordering::Relaxed);
         Some(lost)
+    }
+
+    /// Forgets those records, because something else restores them.
+    pub fn forget_lost_tail(&self) {
+        *self.lost_tail.lock() = None;
     }
 
     /// Guards the gaps of a new leader. A log that has lost its first segments gets its former log start offset back,

@@ -103,6 +103,8 @@ pub struct Log {
     pub(crate) guarded_below: AtomicI64,
     /// See [`Log::lost_offset_count`].
     pub(crate) lost_offset_count: AtomicU64,
+    /// What [`Log::deleted_below`] was at the recovery. A hole before it is outdated.
+    recovered_deleted_below: Offset,
     /// See [`Log::lost_tail`].
     pub(crate) lost_tail: Mutex<Option<LostTail>>,
     /// The number of its offsets that are reported as lost.
@@ -211,6 +213,8 @@ pub(crate) struct LogParts {
     pub(crate) epochs_unwritten: bool,
     /// See [`Log::hole`]; sorted.
     pub(crate) holes: Vec<i64>,
+    /// See [`Log::deleted_below`].
+    pub(crate) deleted_below: i64,
     /// See [`Log::lost_tail`].
     pub(crate) lost_tail: Option<LostTail>,
 }
@@ -268,6 +272,7 @@ impl Log {
             fetched_past_holes_in: AtomicI32::new(i32::MIN),
             guarded_below: AtomicI64::new(crate::gaps::UNGUARDED),
             lost_offset_count: AtomicU64::new(0),
+            recovered_deleted_below: Offset(parts.deleted_below),
             lost_tail: Mutex::new(parts.lost_tail),
             lost_tail_count: AtomicU64::new(0),
             segments_lock: IoMutex::new(()),
@@ -294,7 +299,7 @@ impl Log {
             }),
         };
         log.reload_transactions(&log.writer.lock().producers);
-        if log.hole().is_some() {
+        if log.hole().is_some() || log.lost_tail().is_some() {
             log.dir.shared.record_loss(&log.partition);
         }
         log
@@ -495,7 +500,8 @@ impl Log {
     /// The offset below which the records are known to be deleted. Files store this instead of the log start offset, which
     /// a lost first segment raises too: recovery would otherwise delete the records that were fetched again.
     pub(crate) fn deleted_below(&self) -> Offset {
-        self.log_start_offset().min(self.hole().unwrap_or(Offset(i64::MAX)))
+        let start = self.log_start_offset();
+        self.hole().map_or(start, |hole| hole.max(self.recovered_deleted_below).min(start))
     }
 
     /// The first hole at or after the log start offset. Such a hole is real data loss, regardless of the leader's log

@@ -139,11 +139,13 @@ impl Controller {
         let (image, mut incomplete, mut is_waiting) = (self.cluster.metadata.image(), BTreeSet::new(), false);
         // Until the registration, the image may be outdated.
         self.cluster.epoch_in(&image)?;
-        for log in self.partitions.logs.logs_with_losses().iter().filter(|log| log.hole().is_some()) {
+        let logs = self.partitions.logs.logs_with_losses();
+        for log in logs.iter().filter(|log| log.hole().is_some() || log.lost_tail().is_some()) {
             let index = log.topic_partition().partition;
             let Ok(partition) = self.partitions.partition_by_id(log.topic_id(), index.get()) else {
                 continue;
             };
+            partition.settle_lost_tail(&image, None);
             if let Err(error) = partition.settle_gaps(&image) {
                 tracing::debug!("Cannot settle the gaps of {}; will retry: {error}", log.topic_partition());
             }

@@ -100,22 +100,22 @@ impl Partition {
 
     /// Reports the committed records that this replica has lost at its end, if a later leader has begun without them too.
     /// `own_end` is the log end offset if this replica is about to lead.
-    pub(super) fn report_lost_tail(&self, image: &MetadataImage, own_end: Option<Offset>) {
+    pub(crate) fn settle_lost_tail(&self, image: &MetadataImage, own_end: Option<Offset>) {
         let Some((tail, state)) = self.log.lost_tail().zip(self.state_in(image)) else { return };
-        // A link copies a mirror's records again.
-        if let Some(end) = own_end.into_iter().chain(state.elected_end_after(tail.epoch)).min()
-            && self.read_only_mirror(image).is_none()
-        {
-            let uploaded_end = image.remote_head(self.key()).map_or(0, |head| head.end_offset());
-            if let Some(lost) = self.log.count_lost_tail_from(end.max(Offset(uploaded_end))) {
-                tracing::error!(
-                    "{}-{} has lost the committed offsets {} to {}, and its leader lacks them. New records reuse them",
-                    self.topic,
-                    self.index,
-                    lost.start,
-                    lost.end.get() - 1,
-                );
-            }
+        // A link copies a mirror's records again, and a leader adopts the uploaded ones.
+        if self.read_only_mirror(image).is_some() {
+            return self.log.forget_lost_tail();
+        }
+        let uploaded_end = Offset(image.remote_head(self.key()).map_or(0, |head| head.end_offset()));
+        let elected_end = state.elected_end_after(tail.epoch).map(|end| end.max(uploaded_end));
+        if let Some(lost) = self.log.settle_lost_tail(own_end.into_iter().chain(elected_end).min()) {
+            tracing::error!(
+                "{}-{} has lost the committed offsets {} to {}, and its leader lacks them. New records reuse them",
+                self.topic,
+                self.index,
+                lost.start,
+                lost.end.get() - 1,
+            );
         }
     }
 

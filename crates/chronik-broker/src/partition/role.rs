@@ -266,7 +266,7 @@ impl Partition {
             self.log.record_recovery(epoch);
         }
         let end = self.log.log_end_offset();
-        self.report_lost_tail(leader_context.image, Some(end));
+        self.settle_lost_tail(leader_context.image, Some(end));
         let mut leader = Leader::new(
             now.monotonic,
             self.services.node_id,
@@ -337,7 +337,6 @@ impl Partition {
         let _appending = self.lock_for_role_change(&self.appends.appending)?;
         completions.drains = true;
         self.apply_mirror_reset(now, image)?;
-        self.report_lost_tail(image, None);
         self.await_unsynced_records(completions);
         self.apply(&mut self.replicas.lock(), event, completions);
         Ok(())

@@ -320,7 +320,9 @@ impl Recovery<'_> {
             }
             self.dir.mark_changed();
         }
-        self.finish_deletions(offsets.log_start)?;
+        let first_hole = holes.first().copied().unwrap_or(i64::MAX);
+        let deleted_below = first_hole.max(self.known_start()).min(offsets.log_start);
+        self.finish_deletions(deleted_below)?;
         let is_in_checkpoint = self
             .prior
             .checkpoint
@@ -344,6 +346,7 @@ impl Recovery<'_> {
             ),
             epochs_unwritten,
             holes,
+            deleted_below,
             lost_tail,
         };
         let must_be_synced = self.config.flush_messages.is_some();
