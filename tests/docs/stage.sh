@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sets up the shell that runs a page's commands, and defines the functions that blocks.toml may call.
+# Sets up the shell that runs a page's commands, and defines the functions that the rules in pages/ may call.
 #
 # The test sets ROOT, BINARY and KAFKA_LIBS, and runs this in an empty directory with its own network, mount and PID
 # namespaces. The manual's ports are therefore free, and no other host is reachable.
