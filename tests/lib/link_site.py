@@ -266,14 +266,20 @@ class Site:
 
         return until_successful(attempt)
 
-    def try_append(
+    def produce(
         self, topic: str, batch: bytes = b"", partition: int = 0, transactional_id: str | None = None
-    ) -> tuple[int, int]:
-        """Produce a batch, by default of one record. Return the error code and the base offset."""
+    ) -> Message:
+        """Produce a batch, by default of one record. Return the partition's response."""
         data = [{"Index": partition, "Records": batch or wire.batch(b"local").encode()}]
         request: Message = {"TransactionalId": transactional_id, "Acks": -1, "TimeoutMs": 60_000}
         request["TopicData"] = [{"Name": topic, "PartitionData": data}]
-        result = self._at_leader(topic, partition, "Produce", 9, request)["Responses"][0]["PartitionResponses"][0]
+        return self._at_leader(topic, partition, "Produce", 9, request)["Responses"][0]["PartitionResponses"][0]
+
+    def try_append(
+        self, topic: str, batch: bytes = b"", partition: int = 0, transactional_id: str | None = None
+    ) -> tuple[int, int]:
+        """Like `produce`. Return the error code and the base offset."""
+        result = self.produce(topic, batch, partition, transactional_id)
         return result["ErrorCode"], result["BaseOffset"]
 
     def append(self, topic: str, batch: bytes = b"", partition: int = 0, transactional_id: str | None = None) -> int:

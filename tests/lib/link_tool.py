@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -157,9 +158,16 @@ class Link:
 
     def expect_writable(self, *topics: str) -> None:
         """Check that each partition accepts a record at its end."""
+
+        def write(topic: str, partition: int) -> tuple[int, int]:
+            response = self.destination.produce(topic, partition=partition)
+            # After a kill of all nodes, the ISR is still full at the election, and then shrinks for a moment.
+            assert "min.insync.replicas" not in (response["ErrorMessage"] or ""), response["ErrorMessage"]
+            return response["ErrorCode"], response["BaseOffset"]
+
         for topic in topics:
             for partition, end in enumerate(self.destination.ends(topic)):
-                result = self.destination.try_append(topic, partition=partition)
+                result = until_successful(partial(write, topic, partition))
                 expect(f"error and offset of Produce to {topic}-{partition}", result, (0, end))
 
     def client_properties(self, text: str, name: str = "client.properties") -> str:
