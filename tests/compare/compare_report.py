@@ -342,26 +342,18 @@ def traffic_table(results: Results) -> str:
 
 def headline(results: Results) -> str:
     """Summarize the production traffic and the failover time for the README."""
-    groups = {
-        "Produce and consume, 100 partitions: lz4, snappy or none": "json-lz4 json-lz4-go json-snappy json-none",
-        "The same with zstd or gzip": "json-zstd json-gzip",
-        "The same with lz4 over TLS": "json-tls",
-        "The same with lz4 on three nodes, replication factor 3": "json-lz4-3",
-        "Consume a backlog": "json-behind json-behind-50",
-        "Compaction: lz4, zstd or gzip": "compact-lz4-go compact-zstd compact-gzip",
-    }
-    lines = []
-    for label, cases in groups.items():
-        if ratios := [round(cpu_ratio(results, case), 2) for case in cases.split() if case in results]:
-            lines.append([label, " to ".join(f"{it:.2f}" for it in sorted({min(ratios), max(ratios)}))])
-    led, accepted = (
-        max(median(results, "failover", f"{metric}_s_{role}") for role in ("broker", "controller"))
-        for metric in ("leaders", "accepted")
-    )
+
+    def ratios(cases: str) -> str:
+        found = [round(cpu_ratio(results, case), 2) for case in cases.split() if case in results] or [math.nan]
+        return " to ".join(f"{it:.2f}" for it in sorted({min(found), max(found)}))
+
+    traffic = ratios("json-lz4 json-lz4-go json-snappy json-none json-zstd json-gzip json-tls json-lz4-3")
+    backlog = ratios("json-behind json-behind-50")
+    accepted = max(median(results, "failover", f"accepted_s_{role}") for role in ("broker", "controller"))
     return (
-        f"{table(['Keyed JSON in batches of 14 KB', 'Broker CPU, Chronik ÷ Kafka'], lines)}\n\n"
-        f"After a `kill -9` of one of three nodes, all 10,000 partitions have live leaders in {led:.1f} s, and each "
-        f"has\nacknowledged a write in {accepted:.1f} s."
+        f"On two cores, producing and consuming keyed JSON takes {traffic} times Kafka's broker CPU, and reading a "
+        f"backlog\n{backlog} times. After a `kill -9` of one of three nodes, all 10,000 partitions accept writes in "
+        f"{accepted:.1f} s."
     )
 
 

@@ -118,10 +118,12 @@ def test_headline_has_the_range_of_ratios_and_the_slower_failover() -> None:
     text = headline(
         measured("json-zstd", "cpu_s_gb", chronik=[3], kafka=[4])
         | measured("json-gzip", "cpu_s_gb", chronik=[1], kafka=[4])
-        | result("failover", {"chronik": {"leaders_s_broker": [0.3], "leaders_s_controller": [0.5]}})
+        | measured("json-behind", "cpu_s_gb", chronik=[5], kafka=[4])
+        | result("failover", {"chronik": {"accepted_s_broker": [0.3], "accepted_s_controller": [0.5]}})
     )
-    assert "| 0.25 to 0.75 |" in text
-    assert "10,000 partitions have live leaders in 0.5 s" in text
+    assert "takes 0.25 to 0.75 times" in text
+    assert "a backlog\n1.25 times" in text
+    assert "10,000 partitions accept writes in 0.5 s" in text
 
 
 def test_a_row_has_medians_ranges_and_the_ratio_of_medians() -> None:

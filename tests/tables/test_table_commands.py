@@ -166,10 +166,9 @@ def test_queries_of_the_demo_and_of_the_manual_run(binary: Path, tmp_path: Path,
 
         tool.environment["CHRONIK_BOOTSTRAP"] = ready["bootstrap_servers"]
         url = ready["iceberg_catalog_url"]
-        for page in ("README.md", "docs/getting-started.md"):
-            [query] = [it.text for it in blocks(page) if it.language == "sql"]
-            rows = readers.sql(Source(), query.replace("http://localhost:9644/iceberg", url))
-            assert [(it["state"], it["orders"]) for it in rows] == counts
+        [query] = [it.text for it in blocks("docs/getting-started.md") if it.language == "sql"]
+        rows = readers.sql(Source(), query.replace("http://localhost:9644/iceberg", url))
+        assert [(it["state"], it["orders"]) for it in rows] == counts
         shown = {it.language: it.text.replace("http://localhost:9644/iceberg", url) for it in blocks("docs/tables.md")}
         done = tool.shell(f"set -e\n{shown['sh']}")
         assert done.returncode == 0, done
