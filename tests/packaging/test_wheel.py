@@ -109,8 +109,8 @@ def test_both_programs_run(project: Project) -> None:
 
 def test_example_and_manual_pass_with_a_killed_leader(project: Project) -> None:
     shutil.copytree(ROOT / "examples/orders", project.home / "orders")
-    shown = [block.text for block in blocks("docs/testing-applications.md") if block.language == "python"]
-    shown += [block.text for block in blocks("README.md") if block.rule.suite == "wheel"]
+    pages = ("docs/testing-applications.md", "docs/dev-reference.md")
+    shown = [block.text for page in pages for block in blocks(page) if block.language == "python"]
     (project.home / "orders/test_manual.py").write_text("\n".join(shown))
     # The fixtures need no activated environment.
     done = project.run(project.bin / "pytest", "--strict-markers", "orders", PATH="")

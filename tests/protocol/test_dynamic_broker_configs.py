@@ -57,7 +57,7 @@ def dynamic_in_kafka() -> list[Config]:
 VERDICTS = dict(re.findall(r"^\| `(\S+)` \| (\w+) \|", (ROOT / "docs/kafka-settings.md").read_text(), re.M))
 DOCUMENTED_REFUSALS = [
     pattern
-    for row in re.findall(r"^\| (.*) \| Dynamic \|", (ROOT / "docs/coming-from-kafka.md").read_text(), re.M)
+    for row in re.findall(r"^\| (.*) \| Dynamic \|", (ROOT / "docs/kafka-compatibility.md").read_text(), re.M)
     for pattern in re.findall(r"`(\S+)`", row)
 ]
 

@@ -247,7 +247,7 @@ def test_steps_use_every_verb_and_flag(kafka_libs: Path) -> None:
 
 @pytest.mark.no_server
 def test_manual_lists_each_difference() -> None:
-    manual = " ".join((ROOT / "docs/coming-from-kafka.md").read_text().partition("## Admin tools")[2].split())
+    manual = " ".join((ROOT / "docs/kafka-compatibility.md").read_text().partition("## Admin tools")[2].split())
     differences = [step for steps in SECTIONS.values() for step in steps if step.on_chronik]
     assert differences
     assert [step.command for step in differences if not step.manual or step.manual not in manual] == []
