@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from cli_tool import Tool
-from pages import blocks
+from pages import blocks, is_as_shown
 from remote_site import LONG_TIMEOUTS, until_reported
 from table_readers import Readers, Source
 from table_site import FAST, Table, TableSite
@@ -169,15 +169,31 @@ def test_queries_of_the_demo_and_of_the_manual_run(binary: Path, tmp_path: Path,
         [query] = [it.text for it in blocks("docs/getting-started.md") if it.language == "sql"]
         rows = readers.sql(Source(), query.replace("http://localhost:9644/iceberg", url))
         assert [(it["state"], it["orders"]) for it in rows] == counts
-        shown = {it.language: it.text.replace("http://localhost:9644/iceberg", url) for it in blocks("docs/tables.md")}
-        done = tool.shell(f"set -e\n{shown['sh']}")
-        assert done.returncode == 0, done
+        check_guide(tool, url, readers, tmp_path)
 
-        def check() -> None:
-            assert tool.json("table", "describe", "clicks")["row_count"] == 1
 
-        until_reported(check)
-        assert readers.sql(Source(), shown["sql"]) == [{"page": "/home", "views": 1}]
-        assert b'"/home"' in subprocess.check_output(
-            [iceberg_python(), "-I", "-c", shown["python"]], env={"HOME": str(tmp_path)}
-        )
+def check_guide(tool: Tool, url: str, readers: Readers, home: Path) -> None:
+    """Create the guide's table, and compare its queries' results. The suite `docs` compares the commands' output."""
+    found = blocks("docs/tables.md")
+    shown = {it.language: it.text.replace("http://localhost:9644/iceberg", url) for it in found}
+    for block in found:
+        if block.language == "console" and not block.rule.suite and not block.rule.background:
+            for command, _ in block.commands():
+                # The check below repeats this command until the table is open.
+                if "table describe" not in command:
+                    done = tool.shell(command)
+                    assert done.returncode == 0, done
+
+    def check() -> None:
+        assert tool.json("table", "describe", "clicks")["row_count"] == 3
+
+    until_reported(check)
+    names, _types, *rows = [line.replace("│", " ").split() for line in shown["text"].splitlines() if "│" in line]
+    result = [{name: str(value) for name, value in it.items()} for it in readers.sql(Source(), shown["sql"])]
+    assert result == [dict(zip(names, row, strict=True)) for row in rows]
+
+    [output] = [output for it in found for command, output in it.commands() if command == "python3 clicks.py\n"]
+    printed = subprocess.check_output(
+        [iceberg_python(), "-I", "-c", shown["python"]], env={"HOME": str(home)}, text=True
+    )
+    assert is_as_shown(output, printed), printed
