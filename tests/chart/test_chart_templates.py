@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import subprocess
 import tomllib
 from pathlib import Path
 
 import pytest
 from control_plane import CHART, Object, helm_environment, helm_path
+from pages import blocks, is_as_shown
 
 from prerequisites import ROOT, program
 
@@ -63,6 +65,13 @@ def test_chart_passes_lint_and_has_the_version_of_the_server(tmp_path: Path) -> 
     manifests = helm(tmp_path, "template", CHART, "--set", f"{EVERYTHING},provisioning.topics[0].name=a").stdout
     assert set(re.findall('image: "(.*)"', manifests)) == {f"chronik:{version}"}
     assert set(re.findall(r"/chronik:(\S+)", (ROOT / "docs/kubernetes.md").read_text())) == {version}
+
+
+def test_installation_prints_what_the_manual_shows(tmp_path: Path) -> None:
+    [[(command, shown)]] = [it.commands() for it in blocks("docs/kubernetes.md") if it.key == "helm install"]
+    arguments = shlex.split(command.replace("charts/chronik", shlex.quote(str(CHART))))[1:]
+    result = helm(tmp_path, *arguments, "--dry-run=client")
+    assert is_as_shown(shown, result.stdout), result.stderr + result.stdout.partition("NOTES:")[2]
 
 
 def test_scaling_changes_neither_the_pods_nor_their_settings(tmp_path: Path) -> None:

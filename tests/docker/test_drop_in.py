@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from docker_engine import NODE_IMAGE, Engine
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
+from pages import blocks
 from ports import free_port
 
 from checks import expect
@@ -127,7 +128,7 @@ def test_compose_file_works_with_only_the_image_replaced(engine: Engine, source:
 
 
 def test_compose_file_of_the_manual_creates_its_topic(engine: Engine, tmp_path: Path) -> None:
-    text = (ROOT / "docs/docker.md").read_text().partition("```yaml\n")[2].partition("```")[0]
+    text = next(block.text for block in blocks("docs/docker.md") if block.language == "yaml")
     text = text.replace("image: chronik", f"image: {NODE_IMAGE}").replace('"9092:', f'"127.0.0.1:{free_port()}:')
     (tmp_path / "compose.yml").write_text(text)
     compose = ("docker-compose", "-p", "chronik-drop-in", "-f", str(tmp_path / "compose.yml"))
