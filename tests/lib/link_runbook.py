@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 from pathlib import Path
 
@@ -9,6 +10,9 @@ from cli_tool import Tool, printed
 from pages import BLOCK, ROOT, Block, Rule, is_as_shown
 
 from checks import expect
+
+# Lines that the CLI prints to standard error, and warnings, which depend on the test's flags and offline nodes.
+NOTES = re.compile(r"^(?:changes for cluster|warning:|[\d,]+ records? to) .*\n", re.M)
 
 
 def with_bucket(directory: Path) -> dict[str, str]:
@@ -47,7 +51,16 @@ class Runbook:
         return done.stdout.decode()
 
     def run(self, key: str, flags: str = "") -> None:
-        """Run the next block, with more flags for its first change, and compare its output with the page."""
-        for command, shown in self.take(key).commands():
-            output = self.shell(command.replace("--yes", f"{flags} --yes", 1))
-            assert not shown or is_as_shown(shown, output), f"{command}prints\n{output}and the page shows\n{shown}"
+        """Run the next block, and compare its output with the page."""
+        self.compare(self.take(key), flags)
+
+    def compare(self, block: Block, flags: str = "") -> None:
+        """Run a block, with more flags for its first command, and compare its output with the page."""
+        for index, (command, shown) in enumerate(block.commands()):
+            output = self.shell(command if index else command.replace("--yes", f"{flags} --yes", 1))
+            is_same = is_as_shown(NOTES.sub("", shown), NOTES.sub("", output))
+            assert is_same, f"{command}prints\n{output}and the page shows\n{shown}"
+
+    def outputs(self, block: Block) -> list[str]:
+        """Run a block whose records or offsets differ from the page's, and return each command's output."""
+        return [self.shell(command) for command, _ in block.commands()]

@@ -1,4 +1,4 @@
-"""The runbooks of docs/links.md and docs/migration.md, there and back, with remote storage and one node offline."""
+"""The runbooks of links.md, migration.md and links-reference.md, there and back, with a bucket and one node offline."""
 
 from __future__ import annotations
 
@@ -35,6 +35,7 @@ NewSite = Callable[..., Site]
 NewSource = Callable[..., Source]
 TIERED = {"remote.storage.enable": "true", "local.retention.ms": "1", "segment.ms": "500"}
 EARLIEST_LOCAL = -4
+REFERENCE = "docs/links-reference.md"
 
 
 def take_offline(site: Site) -> None:
@@ -72,9 +73,9 @@ def test_failover_and_failback_keep_all_records_through_cleanup_and_restore(
     bucket = tmp_path / "primary"
     primary, standby = new_site(with_bucket(bucket)), new_site(with_bucket(tmp_path / "standby"))
     link = new_link(primary, standby, "dr")
-    addresses = {"primary:9092": primary.bootstrap, "standby:9092": standby.bootstrap}
-    runbook = Runbook(link.tool, "docs/links.md", ("## Disaster recovery", "## JSON"), addresses)
-    first_step = runbook.remaining[0].text
+    replacements = {"primary:9092": primary.bootstrap, "standby:9092": standby.bootstrap, "--from 100": "--from 300"}
+    runbook = Runbook(link.tool, "docs/links.md", ("## Set up the standby", "## Limits"), replacements)
+    first_step = runbook.remaining[0]
     primary.create_topic("orders", configs=configs)
     primary.write("orders", 300)
     primary.commit("billing", "orders", [120])
@@ -83,8 +84,10 @@ def test_failover_and_failback_keep_all_records_through_cleanup_and_restore(
     for node in primary.nodes:
         node.kill()
     runbook.run("--failover")
+    runbook.run("link delete dr")
     expect("offsets after the failover", standby.committed("billing", "orders"), [120])
-    standby.write("orders", 200, "standby")
+    standby.write("orders", 199, "standby")
+    runbook.outputs(runbook.take("produce orders"))
     standby.commit("billing", "orders", [450])
 
     # These records stay on the offline node and in the bucket, at offsets that the standby has used too.
@@ -93,8 +96,12 @@ def test_failover_and_failback_keep_all_records_through_cleanup_and_restore(
     flush(link, primary)
     await_value("the bucket has the outdated topic", lambda: objects_with(bucket, b"never-copied") > 0, True)
     take_offline(primary)
+    (saved,) = runbook.outputs(runbook.take("missing.json"))
+    expect("saved records", ["never-copied" in line for line in saved.splitlines()], [True] * 50)
+    runbook.outputs(runbook.take("topic delete"))
     runbook.run("link create back")
     runbook.run("link promote back", " ".join(WAIT))
+    runbook.outputs(runbook.take("consume orders"))
     expect("blocks that were not used", runbook.remaining, [])
     contents = standby.contents("orders")
 
@@ -108,7 +115,7 @@ def test_failover_and_failback_keep_all_records_through_cleanup_and_restore(
         await_eviction(primary, "orders")
     expect_everything(primary)
     standby.delete_topic("orders")
-    runbook.shell(first_step)
+    runbook.compare(first_step)
     expect_everything(standby)
 
     flush(link, primary)
@@ -126,10 +133,12 @@ def test_migration_with_every_flag_and_the_documented_acls_goes_there_and_back(
     link, writer = new_link(source, destination, "old"), source.as_user("writer")
     replacements = {
         "--source kafka:9092": f"--source {source.link_address}",
+        "from kafka:9092": f"from {source.link_address}",
         "kafka:9092": source.bootstrap,
         "--allow-principal link": "--allow-principal reader",
+        "User:link": "User:reader",
     }
-    runbook = Runbook(link.tool, "docs/migration.md", ("## Prepare", "2. Make MirrorMaker"), replacements)
+    runbook = Runbook(link.tool, "docs/migration.md", ("## Prepare", "## Limits"), replacements)
     source.tool.text("acl", "create", "--allow-principal", "writer", "--producer", "--topic", "orders")
     source.tool.text("quota", "set", "--user", "writer", "produce=10MB")
     for topic in ("orders", "orders-test", "clicks"):
@@ -143,17 +152,22 @@ def test_migration_with_every_flag_and_the_documented_acls_goes_there_and_back(
     take_offline(destination)
 
     runbook.run("acl create")
+    runbook.take("security.protocol")
+    Runbook(link.tool, REFERENCE, ("### Deny writes", "### Failover"), replacements).run("acl create")
     link.create("--source-config", file, "--with", "acls,quotas", "--dry-run")
     runbook.run("link create", "--topics 'orders.*' --exclude-topics '.*-test' --groups 'billing|jobs' --rate 10MB")
     runbook.run("link status")
-    Runbook(link.tool, "docs/links.md", ("### Topic configs", "### Group"), {"=1h": "=1ms"}).run("link alter")
+    Runbook(link.tool, REFERENCE, ("### Topic configs", "### Group"), {"=1h": "=1ms"}).run("link alter")
     link.run("alter", "--source-config", file, "--topic-config", "segment.ms=500")
     source.write("orders")
     await_eviction(destination, "orders")
     link.run("promote", "--deny-writes", "--dry-run")
     runbook.run("link promote", "--deny-writes " + " ".join(WAIT))
-    runbook.run("group describe")
+    runbook.outputs(runbook.take("group describe"))
+    first_write = runbook.take("produce orders")
+    runbook.run("link status")
     runbook.run("link delete")
+    expect("blocks that were not used", runbook.remaining, [])
     expect("topics", destination.topics(), ["orders"])
     expect_same_records(source, destination, "orders")
     expect("offsets", [destination.committed(it, "orders") for it in ("billing", "other")], [[1, 2, 3], [-1] * 3])
@@ -162,14 +176,15 @@ def test_migration_with_every_flag_and_the_documented_acls_goes_there_and_back(
     expect("error of Produce at the source", writer.try_append("orders")[0], TOPIC_AUTHORIZATION_FAILED)
 
     link.expect_writable("orders")
-    runbook.run("acl delete")
-    expect("blocks that were not used", runbook.remaining, [])
+    runbook.outputs(first_write)
+    Runbook(link.tool, REFERENCE, ("## Go back to Kafka", "2. Make MirrorMaker"), replacements).run("acl delete")
     move_back(new_link(destination, source, "back"), "orders")
     writer.append("orders")
     expect("start offsets", source.start_offsets("jobs", "orders"), [4, 5, 6])
 
     destination.create_topic("clicks", 3, replicas=[1, 2])
-    Runbook(link.tool, "docs/migration.md", ("## Copy without", ""), replacements | {"orders": "clicks"}).run("consume")
+    pipe = Runbook(link.tool, REFERENCE, ("## Copy without", ""), replacements | {"orders": "clicks"})
+    pipe.outputs(pipe.take("consume"))
     expect("piped records", destination.ends("clicks"), [10] * 3)
 
 

@@ -1,6 +1,6 @@
-"""Runs the runbook of docs/migration.md: from Apache Kafka with a link, and back with MirrorMaker 2.
+"""Runs docs/migration.md from Apache Kafka with a link, and the way back of docs/links-reference.md with MirrorMaker 2.
 
-The commands and MirrorMaker's properties come from the page. Only the addresses and replication factors are replaced.
+The commands and MirrorMaker's properties come from the pages. Only the addresses and replication factors are replaced.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ pytestmark = [
 ]
 
 TOPIC, GROUP = "orders", "billing"
+REFERENCE = "docs/links-reference.md"
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
@@ -82,15 +83,21 @@ def move_to_chronik(runbook: Runbook, link: Link) -> None:
     kafka.commit(GROUP, TOPIC, committed)
     link.client_properties("security.protocol=PLAINTEXT\n", "source.properties")
 
-    for step in ("acl create", "link create", "link status"):
+    runbook.run("acl create")
+    runbook.take("security.protocol")
+    for step in ("link create", "link status"):
         runbook.run(step)
     chronik.nodes[2].kill()
     # The ACL of --deny-writes, for the first step of the way back.
     runbook.run("link promote", "--deny-writes")
-    for step in ("group describe", "link delete"):
+    runbook.outputs(runbook.take("group describe"))
+    first_write = runbook.take("produce orders")
+    for step in ("link status", "link delete"):
         runbook.run(step)
     expect_same_records(kafka, chronik, TOPIC)
     expect("records that the group reads after the switch", read_to_end(chronik), positions_from(kafka, committed))
+    runbook.outputs(first_write)
+    expect("blocks that were not used", runbook.remaining, [])
 
 
 def test_mirror_maker_returns_each_new_record_once_and_the_group_continues(
@@ -102,8 +109,9 @@ def test_mirror_maker_returns_each_new_record_once_and_the_group_continues(
         "chronik:9092": chronik.bootstrap,
         "kafka-get-offsets.sh": shlex.join(kafka_tools.command(kafka_libs, kafka_tools.GET_OFFSETS)),
     }
-    runbook = Runbook(link.tool, "docs/migration.md", ("## Prepare", "## Copy without a link"), replacements)
-    move_to_chronik(runbook, link)
+    Runbook(link.tool, REFERENCE, ("### Deny writes", "### Failover"), replacements).run("acl create")
+    move_to_chronik(Runbook(link.tool, "docs/migration.md", ("## Prepare", "## Limits"), replacements), link)
+    runbook = Runbook(link.tool, REFERENCE, ("## Go back to Kafka", "## Copy without a link"), replacements)
     Transaction(chronik, TOPIC, name="committed").end()
     Transaction(chronik, TOPIC, name="aborted").end(commits=False)
     chronik.write(TOPIC, label="after-the-switch")
@@ -124,13 +132,13 @@ def test_mirror_maker_returns_each_new_record_once_and_the_group_continues(
             chronik.append(TOPIC, wire.batch(b"last").encode(), partition)
         read_to_end(chronik)
         await_value("records in Kafka", lambda: committed_records(kafka), committed_records(chronik))
-        here, there = runbook.take("--fields").text.splitlines()
+        (here, _), (there, _) = runbook.take("--fields").commands()
         until_successful(lambda: expect("the last record in Kafka", runbook.shell(there), runbook.shell(here)))
 
     ends = kafka.ends(TOPIC)
     # The aborted record and the two markers take no offsets in Kafka.
     expect("differences of the end offsets", [a - b for a, b in zip(chronik.ends(TOPIC), ends, strict=True)], [3, 0, 0])
-    runbook.run("group reset")
+    runbook.outputs(runbook.take("group reset"))
     kafka.write(TOPIC, label="after-the-return")
     expect("records that the group reads after the return", read_to_end(kafka), positions_from(kafka, ends))
     expect("blocks that were not used", runbook.remaining, [])
