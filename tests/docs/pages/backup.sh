@@ -59,8 +59,8 @@ lose_cluster() {
 
 # Check that the application's user reads all records, and that its group continues after the 40th.
 has_everything() {
-    chronik consume orders --from start --command-config shop.properties | diff - <(seq 100)
-    [ "$(chronik consume --next billing)" = 41 ]
+    chronik consume orders --from start --command-config shop.properties | diff - <(seq 100) &&
+        [ "$(chronik consume --next billing)" = 41 ]
 }
 
 # The last step: remove `restore`, forbid the bootstrap, and restart the nodes one at a time.
