@@ -17,7 +17,7 @@ import pytest
 from archives import unpack
 from cli_tool import Tool, printed
 from identity_providers import DISCOVERY
-from pages import blocks
+from pages import blocks, is_as_shown
 from playwright.sync_api import Page, expect, sync_playwright
 from ports import free_port
 from token_clients import consume_with_java, produce_with_librdkafka
@@ -26,7 +26,7 @@ from web_client import WebClient
 from cluster import eventually
 from daemon import Chronik
 from prerequisites import jars, program
-from security import broker
+from security import METRICS_TOKEN, broker
 
 pytestmark = [
     pytest.mark.suite("keycloak"),
@@ -46,10 +46,24 @@ class Example:
         self.directory, self.provider_port, self.http_port = directory, str(free_port()), str(free_port())
         self.issuer = f"http://127.0.0.1:{self.provider_port}/realms/main"
         self.console = f"http://localhost:{self.http_port}/"
-        self.realm, self.start, self.properties, self.commands = (
-            it.text.replace("8080", self.provider_port).replace("9644", self.http_port)
-            for it in blocks("docs/single-sign-on.md")
-        )
+        found = blocks("docs/single-sign-on.md")
+        for block in found:
+            block.text = block.text.replace("8080", self.provider_port).replace("9644", self.http_port)
+        self.files = {it.rule.file: it.text for it in found if it.rule.file}
+        (self.start,) = [it.text for it in found if it.rule.suite == "keycloak"]
+        self.console_blocks = [it for it in found if it.language == "console"]
+
+    def run_commands(self, tool: Tool) -> None:
+        """Run the commands whose output the page shows, in one shell, and compare their output."""
+        script, shown = "set -e; exec 2>&1\n", ""
+        for block in self.console_blocks:
+            for command, output in block.commands():
+                code = next((code for text, code in block.rule.exits.items() if text in command), 0)
+                script += f"code=0; {{ {command}}} || code=$?; [ $code = {code} ]\n"
+                shown += output
+        done = tool.shell(script)
+        assert done.returncode == 0, printed(done)
+        assert is_as_shown(shown, done.stdout.decode()), done.stdout.decode()
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +73,7 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Example]:
     unpack(next(jars("keycloak").glob("*.tar.gz")), example.directory)
     (home,) = example.directory.iterdir()
     (home / "data/import").mkdir(parents=True)
-    (home / "data/import/main-realm.json").write_text(example.realm)
+    (home / "data/import/main-realm.json").write_text(example.files["main-realm.json"])
     # The run is too short for the optimizing compiler.
     environment = os.environ | {"JAVA_OPTS_APPEND": "-XX:TieredStopAtLevel=1"}
     with (home / "keycloak.log").open("wb") as log:
@@ -79,10 +93,11 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Example]:
 def node(binary: Path, example: Example) -> Iterator[Chronik]:
     """The example's node, with an audit log and short sessions, after the example's commands."""
     port = free_port()
-    tool = Tool(binary, f"localhost:{port}")
+    tool = Tool(binary, f"localhost:{port}", {"CHRONIK_METRICS_TOKEN": METRICS_TOKEN})
     directory = Path(tool.directory.name)
     (directory / "chronik-server").symlink_to(binary)
-    (directory / "server.properties").write_text(example.properties)
+    for name, text in example.files.items():
+        (directory / name).write_text(text)
     settings = {
         "CHRONIK_PROPERTIES": str(directory / "server.properties"),
         "CHRONIK_HTTP_PORT": example.http_port,
@@ -90,8 +105,7 @@ def node(binary: Path, example: Example) -> Iterator[Chronik]:
         "CHRONIK_CONSOLE_OIDC_SESSION_MS": "20000",
     }
     with broker(binary, example.directory, settings, port) as node:
-        done = tool.shell(f"set -e\n{example.commands}chronik topic create salaries")
-        assert done.returncode == 0, printed(done)
+        example.run_commands(tool)
         yield node
 
 
