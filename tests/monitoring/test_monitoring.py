@@ -136,7 +136,7 @@ def test_every_metric_in_the_dashboard_alerts_and_manual_is_served(cluster: Clus
 
     def are_served() -> bool:
         served = set(NAME.findall("\n".join(scrape(node).decode() for node in cluster.nodes)))
-        for page in (DASHBOARD, ALERTS, MANUAL, DOCS / "troubleshooting.md"):
+        for page in (DASHBOARD, ALERTS, MANUAL, DOCS / "metrics.md", DOCS / "troubleshooting.md"):
             # The manual also mentions prefixes, the program kafka_exporter, and the columns of tables.
             named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")}
             named -= {"kafka_exporter", "kafka_error", "kafka_value"}
