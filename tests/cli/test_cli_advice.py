@@ -227,7 +227,7 @@ def test_runbook_replaces_a_node_that_had_the_only_complete_replicas(binary: Pat
         cluster.nodes[2].kill()
         cluster.nodes[1].start()
         kill(cluster, 3)
-        assert "docs/recovery.md#replace-a-dead-node if its data is lost" in refusal(tool, "node remove 3 --dry-run")
+        assert "docs/replace-node.md if its data is lost" in refusal(tool, "node remove 3 --dry-run")
 
         await_success(tool, "leader elect pair --unclean --yes")
         if new_id == 3:

@@ -62,7 +62,7 @@ def test_no_node_is_safe_to_stop_just_after_another_has_died(binary: Path) -> No
         dead, other = cluster.followers()
         dead.kill()
         assert "is not safe to stop" in tool.text("status", "--without", str(other.node_id), code=10)
-        eventually("the runbook", lambda: "docs/recovery.md#replace-a-dead-node" in tool.text("status", code=10))
+        eventually("the runbook", lambda: "docs/replace-node.md" in tool.text("status", code=10))
 
 
 def test_cli_leads_with_the_lost_quorum(binary: Path) -> None:

@@ -15,7 +15,7 @@ ln -s "$BINARY" target/release/chronik-server
 cp "$ROOT/scripts/cluster" scripts/
 # scripts/cluster runs cargo first, but the binary is already built.
 ln -s /bin/true bin/cargo
-export PATH=$PWD/bin:$PATH XDG_CONFIG_HOME=$PWD NO_COLOR=1
+export PATH=$PWD/bin:$PATH XDG_CONFIG_HOME=$PWD XDG_STATE_HOME=$PWD/state NO_COLOR=1
 trap '[ $? = 0 ] || tail -n 8 background.log 2>/dev/null' EXIT
 
 kafka_tool() { java -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp "$KAFKA_LIBS/*" "$@"; }

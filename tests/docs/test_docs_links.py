@@ -27,6 +27,12 @@ RELEASED_TROUBLESHOOTING_ANCHORS = """
     partition-offline partitions produce-slow quorum reach records-lost replicas-behind retention versions
     writes-refused
 """
+RELEASED_LINKS = """
+    apply.md audit-log.md authorization.md#groups commands.md configuration.md kafka-settings.md
+    kubernetes.md#change-security kubernetes.md#enlarge-the-volumes kubernetes.md#replace-a-volume
+    kubernetes.md#schema-registry limits.md operations.md#memory rotation.md schema-registry.md single-sign-on.md
+    tables.md testing-applications.md
+"""
 
 
 def tracked_files(*patterns: str) -> list[Path]:
@@ -62,17 +68,18 @@ def test_relative_links_in_markdown_files_resolve() -> None:
     assert not broken, "\n".join(broken)
 
 
-def test_pages_named_by_sources_and_alert_rules_exist() -> None:
-    sources = tracked_files("crates/*.rs", "crates/*.js", "crates/*.md", "scripts", "*.yml", "Dockerfile")
-    references = [(source, link) for source in sources for link in PAGE_REFERENCE.findall(source.read_text())]
-    assert references
-    broken = [f"{it.relative_to(ROOT)}: {link}" for it, link in references if not resolves(link, ROOT / "README.md")]
+def printed_links() -> list[tuple[str, str]]:
+    """Return the links from the repository's root that sources, alert rules and releases name, each with its origin."""
+    code = ["crates/*.rs", "crates/*.js", "crates/*.md", "scripts", "charts", "packaging", "*.yml", "Dockerfile"]
+    sources = {str(it.relative_to(ROOT)): it.read_text() for it in tracked_files(*code)}
+    released = [f"troubleshooting.md#{anchor}" for anchor in RELEASED_TROUBLESHOOTING_ANCHORS.split()]
+    sources["a release"] = " ".join(f"docs/{link}" for link in released + RELEASED_LINKS.split())
+    return [(origin, link) for origin, text in sources.items() for link in PAGE_REFERENCE.findall(text)]
+
+
+def test_links_in_hints_and_alert_rules_resolve() -> None:
+    broken = [f"{origin}: {link}" for origin, link in printed_links() if not resolves(link, ROOT / "README.md")]
     assert not broken, "\n".join(broken)
-
-
-def test_links_printed_by_earlier_releases_resolve() -> None:
-    links = [f"troubleshooting.md#{anchor}" for anchor in RELEASED_TROUBLESHOOTING_ANCHORS.split()]
-    assert [link for link in [*links, "operations.md#memory"] if not resolves(link, ROOT / "docs/README.md")] == []
 
 
 def test_indexes_list_every_page() -> None:

@@ -19,7 +19,14 @@ from prerequisites import CACHE, kafka_libs, program, search_path
 pytestmark = [
     pytest.mark.suite("docs", processes=3),
     pytest.mark.full,
-    pytest.mark.needs("iproute2", "curl", "kcat", "openssl", long=["kafka", "kafkajs", "go", "ssh", "nginx"]),
+    pytest.mark.needs(
+        "iproute2",
+        "curl",
+        "kcat",
+        "openssl",
+        "jq",
+        long=["kafka", "kafkajs", "go", "ssh", "nginx", "prometheus", "old-binary"],
+    ),
     pytest.mark.chronik_only,
 ]
 
@@ -54,7 +61,7 @@ def runnable_blocks(page: str, is_long: bool) -> list[Block]:
 @pytest.fixture(scope="module")
 def environment(binary: Path, is_long: bool) -> dict[str, str]:
     """The environment of the shell that runs the manual's commands. stage.sh describes the variables."""
-    for name, package in [("ip", "iproute2"), ("curl", None), ("kcat", None), ("openssl", None)]:
+    for name, package in [("ip", "iproute2"), ("curl", None), ("jq", None), ("kcat", None), ("openssl", None)]:
         program(name, package)
     excluded = re.compile("^(CHRONIK_|CARGO_|PYTHONPATH)|_proxy$", re.I)
     for_cargo = re.compile("PATH$|CARGO_")

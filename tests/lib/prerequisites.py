@@ -19,6 +19,7 @@ INSTALLABLE = {
     "e2fsprogs",
     "iproute2",
     "iptables",
+    "jq",
     "kcat",
     "kerberos",
     "nginx",

@@ -412,10 +412,12 @@ settings! {
     "Topics" {
         /// The default number of partitions of a new topic.
         "num.partitions" num_partitions: i32 = "3" in 1..=INT;
-        /// The default replication factor of a new topic, capped at the number of nodes.
+        /// The default replication factor of a new topic, capped at the number of nodes. With Kafka's quorum settings, it
+        /// defaults to 1, as in Kafka.
         "replication.factor" replication_factor: i16 = "3" in 1..=32_767, alias "default.replication.factor";
-        /// The minimum number of in-sync replicas for a write with `acks=all` to succeed. The default is 1 for all topics
-        /// if the cluster was created by release 0.6.0 or earlier, with Kafka's file or variables, or by an import.
+        /// The minimum number of in-sync replicas for a write with `acks=all` to succeed. While it is unset, topics with
+        /// three or more replicas have a minimum of 2. That minimum is 1 if the cluster was created with Kafka's file or
+        /// variables, by an import, or by release 0.6.0 or earlier.
         "min.insync.replicas" min_insync_replicas: i32 = "1" in 1..=INT, shown "2 for topics with three or more replicas, otherwise 1",
             topic ("min.insync.replicas", "How many replicas must be in sync for a produce with acks=all to be \
                 accepted.") => Dynamic;

@@ -19,7 +19,7 @@ use crate::topics::{INTERNAL_TOPICS, is_internal_topic};
 /// The maximum number of topics listed in one blocker message.
 const LISTED_TOPICS_MAX: usize = 5;
 /// The runbook for a node that will not return.
-const RUNBOOK: &str = "docs/recovery.md#replace-a-dead-node";
+const RUNBOOK: &str = "docs/replace-node.md";
 
 /// Validates a new list of nodes to decommission. The error lists every blocker. `is_balancing` is this broker's value
 /// of `cluster.balance.enabled`, which may come from its own configuration.

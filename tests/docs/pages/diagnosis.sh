@@ -1,9 +1,6 @@
 # shellcheck shell=bash
 # The runbooks' pages source this file too.
 
-# Keep the nodes' record of their mounts in the test's directory.
-export XDG_STATE_HOME=$PWD/state
-
 # Create a topic whose partitions have these replicas, given as JSON, so that the output does not depend on placement.
 topic_on() {
     python - "$@" <<'END'

@@ -12,7 +12,7 @@ use crate::text::abbreviated_list;
 use crate::time::iso_time;
 
 pub(super) const CHECK: &str = "nodes";
-const REPLACEMENT_RUNBOOK: &str = "docs/recovery.md#replace-a-dead-node";
+const REPLACEMENT_RUNBOOK: &str = "docs/replace-node.md";
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let offline: Vec<i32> = snapshot.offline_nodes().into_iter().collect();

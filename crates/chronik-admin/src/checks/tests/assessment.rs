@@ -52,7 +52,7 @@ fn fenced_voter_does_not_make_another_node_safe_to_stop() {
     snapshot.assessment.quorum.voters.insert(3, true);
     assert!(messages(check_without(&snapshot, 1))[0].starts_with("1 of 3 voters are active"));
     assert!(Overview::without_node(&snapshot, 3).is_well);
-    assert!(check(&snapshot)[0].advice.as_ref().unwrap().ends_with("docs/recovery.md#replace-a-dead-node"));
+    assert!(check(&snapshot)[0].advice.as_ref().unwrap().ends_with("docs/replace-node.md"));
 }
 
 #[test]
