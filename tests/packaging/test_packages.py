@@ -66,6 +66,7 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
         {ROUND_TRIP}
         source /usr/share/bash-completion/completions/chronik
         {COMPLETE}
+        zgrep 'EXIT STATUS' /usr/share/man/man1/chronik.1.gz
         test -z "$(ss -Hltn | grep -vF -e 127.0.0.1: -e '[::1]:')"
         systemctl stop chronik
         echo 'num.partitions = 7' >>/etc/chronik/chronik.toml
@@ -99,6 +100,8 @@ def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: 
         chronik status --wait 5m
         {ROUND_TRIP}
         systemctl stop chronik
+        grep '(replace-node.md)' /usr/local/share/doc/chronik/docs/index.md
+        test -s /usr/local/share/doc/chronik/docs/replace-node.md
         zgrep -c 'Permission is hereby granted' /usr/local/share/doc/chronik/third-party-licenses.gz
         head -c 32 /dev/urandom | base64 >/etc/chronik/cluster-secret
         sed -i '/^#tls/!s/^#\\([a-z]\\)/\\1/' /etc/chronik/chronik.toml

@@ -20,7 +20,8 @@ SHELL_SCRIPTS = [
     "scripts/soak",
     *(f"docker/{name}" for name in ("entrypoint", "health", "install", "run-as-owner", "start", "storage")),
     "scripts/lib/**/*.sh",
-    "tests/docs/stage.sh",
+    "scripts/site",
+    "tests/docs/**/*.sh",
     "tests/lib/as-namespace-root",
     "tests/packaging/stand_ins/*",
     "packaging/debian/p*",
@@ -98,7 +99,7 @@ def test_python_passes_ruff() -> None:
     # These run on the oldest Python that the wheel supports.
     for command in (["check"], ["format", "--check"]):
         options = ["--no-cache", "--config=tests/ruff.toml", "--target-version=py39"]
-        run(linter("ruff"), *command, *options, "examples", "packaging/python")
+        run(linter("ruff"), *command, *options, "examples", "packaging")
 
 
 @pytest.mark.needs("linters", "git")
