@@ -12,10 +12,9 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use super::health;
 use super::load::{ConfigError, translated_names};
 use super::sources::Flags;
-use super::verdicts;
+use super::{health, topic_docs, verdicts};
 
 /// The parsed command line.
 #[derive(Debug)]
@@ -44,7 +43,7 @@ pub(super) enum Arguments {
     Flags(Flags),
 }
 
-/// The hidden subcommand that prints `docs/configuration.md`.
+/// The hidden subcommand that prints the generated pages of settings.
 const CONFIG_DOCS: &str = "config-docs";
 /// The hidden subcommand that prints the data directory, for the container image's scripts.
 const DATA_DIR: &str = "data-dir";
@@ -128,7 +127,9 @@ fn command() -> Command {
         .disable_help_subcommand(true)
         .max_term_width(110)
         .subcommand(
-            Command::new(CONFIG_DOCS).hide(true).arg(Arg::new("kafka").long("kafka").action(ArgAction::SetTrue)),
+            Command::new(CONFIG_DOCS)
+                .hide(true)
+                .args(["kafka", "topics"].map(|page| Arg::new(page).long(page).action(ArgAction::SetTrue))),
         )
         .subcommand(Command::new(DATA_DIR).hide(true).args(sources.clone()).args(setting_arguments()))
         .subcommand(
@@ -280,9 +281,9 @@ fn parse_words(arguments: &[OsString]) -> Result<Arguments, ConfigError> {
     let Some((name, own)) = matches.subcommand() else { return flags_of(&[&matches]).map(Arguments::Flags) };
     let flags = flags_of(&[&matches, own])?;
     Ok(match name {
-        CONFIG_DOCS => {
-            Arguments::Print(if own.get_flag("kafka") { verdicts::markdown() } else { markdown() })
-        }
+        CONFIG_DOCS if own.get_flag("kafka") => Arguments::Print(verdicts::markdown()),
+        CONFIG_DOCS if own.get_flag("topics") => Arguments::Print(topic_docs::markdown()),
+        CONFIG_DOCS => Arguments::Print(markdown()),
         HEALTH => match (own.get_one::<String>("url").cloned(), own.get_flag("in-sync")) {
             (Some(url), is_in_sync_check) => Arguments::HealthAt { url, is_in_sync_check },
             (None, is_in_sync_check) => Arguments::Health { flags, is_in_sync_check },
@@ -377,7 +378,7 @@ pub fn markdown() -> String {
          Chronik runs without any configuration. A setting has these sources, in order of precedence:\n\n\
          1. A flag: `chronik-server --num-partitions 6`, or Kafka's `--override num.partitions=6`\n\
          2. An environment variable: `CHRONIK_NUM_PARTITIONS=6`\n\
-         3. [A variable of Kafka's images](coming-from-kafka.md#settings): `KAFKA_NUM_PARTITIONS=6`\n\
+         3. [A variable of Kafka's images](kafka-compatibility.md#variables-of-kafkas-images): `KAFKA_NUM_PARTITIONS=6`\n\
          4. A TOML file, named by `--config FILE` or `CHRONIK_CONFIG`: `num.partitions = 6`\n\
          5. A Kafka `server.properties`, named by the first argument, `--properties FILE` or `CHRONIK_PROPERTIES`\n\n\
          The flag is the setting's name with dashes for dots. The variable is `CHRONIK_` and the name in upper case,\n\
@@ -385,7 +386,7 @@ pub fn markdown() -> String {
          startup with a one-line error that shows the expected form. In Kafka's sources, an unknown name causes a\n\
          warning instead, and each of [Kafka's settings](kafka-settings.md) is honoured, harmless or refused. The log\n\
          names the sources that were read. A value in any source can come from a\n\
-         [config provider](coming-from-kafka.md#config-providers).\n\n\
+         [config provider](kafka-compatibility.md#config-providers).\n\n\
          Durations and sizes may have [units](patterns-and-files.md#durations-and-sizes) in every source, such as `7d` and\n\
          `10GB`. [`chronik-server check`](operations.md#check-a-configuration) validates the settings without a start.\n\n\
          Whitespace around a value is ignored, including Windows line endings. Files may be UTF-8 or UTF-16. A\n\
@@ -394,7 +395,7 @@ pub fn markdown() -> String {
          one broker or as the cluster default, with `kafka-configs.sh --alter --entity-type brokers`. The order of\n\
          precedence is: topic config, dynamic broker config, dynamic cluster default, startup setting, default.\n\n\
          Kafka's settings are translated as follows:\n\n\
-         - `log.dirs` with one directory is read as `data.dir`. For several, see [Disks](disks.md).\n\
+         - `log.dirs` with one directory is read as `data.dir`. A node can also have [several](recovery-reference.md#several-log-directories).\n\
          - The listener settings are read as `bind`, `kafka.port`, `advertise` and `external.listeners`. Every listener\n  \
          except the controller's is opened, and advertises its entry in `advertised.listeners`. Its name or\n  \
          `listener.security.protocol.map` sets its protocol: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.\n\

@@ -44,6 +44,7 @@ mod ssl;
 mod strimzi;
 mod timeouts;
 mod tokens;
+mod topic_docs;
 mod value;
 mod verdicts;
 mod zookeeper;
