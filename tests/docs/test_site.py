@@ -85,7 +85,8 @@ def test_diagrams_are_drawn_and_fit_a_phone(site: Path, page: Page) -> None:
     for file, count in pages.items():
         page.goto(file.as_uri())
         page.locator("pre.mermaid > svg").nth(count - 1).wait_for()
-        expect(f"syntax errors in {file.name}", page.locator("pre.mermaid .error-text").count(), 0)
+        drawn = "".join(page.locator("pre.mermaid > svg > g").all_text_contents())
+        expect(f"errors in the diagrams of {file.name}", re.findall("Syntax error|Unsupported markdown", drawn), [])
         overflow = page.evaluate("(main => main.scrollWidth - main.clientWidth)(document.querySelector('main'))")
         expect(f"the horizontal overflow of {file.name}", overflow, 0)
 
