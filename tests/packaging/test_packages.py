@@ -59,6 +59,7 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
     script = f"""
         (cd /packages && sha256sum --check *.sha256)
         dpkg --install /packages/*.deb
+        chronik-server check --config /etc/chronik/chronik.toml --audit-log /var/log/chronik/audit.json
         findings=$(systemd-analyze verify --man=no /lib/systemd/system/chronik.service 2>&1)
         [[ $findings != *chronik* ]]
         systemctl start chronik
