@@ -117,6 +117,21 @@ def test_node_without_the_url_in_a_restore_costs_no_object(new_site: NewSite, di
         on(restored, topic).verify(partition=partition)
 
 
+def test_restore_keeps_the_cluster_id_after_a_start_without_its_setting(
+    new_site: NewSite, directory: Directory
+) -> None:
+    site = new_site(1, directory).start()
+    topic, cluster_id = backed_up_batches(site, 1), site.cluster_id()
+    site.flush()
+    site.erase()
+
+    restored = new_site(1, directory)
+    assert f"CHRONIK_RESTORE={cluster_id}" in restored.refusal()
+    restored.node(1).settings["CHRONIK_RESTORE"] = cluster_id
+    assert restored.start().cluster_id() == cluster_id
+    on(restored, topic).verify()
+
+
 def test_copied_data_directory_leaves_the_bucket_to_the_original(new_site: NewSite, directory: Directory) -> None:
     # With this interval, the copy finds only the checkpoint of the original's start, whose index is below its own.
     site = new_site(1, directory, LOCAL_HTTP | {"remote.log.manager.task.interval.ms": "3600000"}).start()

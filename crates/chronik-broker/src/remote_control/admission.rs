@@ -26,10 +26,9 @@ pub(super) enum Admission {
 
 impl RemoteControl {
     /// Whether remote storage lets this node register. The first registration assigns the cluster id, which a restore
-    /// takes from its setting, so that is checked first.
+    /// takes from its setting. A start that the bucket refuses must not assign one, because its remedy may be a restore.
     pub(crate) fn admits_registration(&self) -> bool {
-        let image = self.image();
-        image.cluster_id().is_some() || !self.wants_restore(&image) || self.is_admitted()
+        self.image().cluster_id().is_some() || self.remote.store().is_none() || self.is_admitted()
     }
 
     /// Whether remote storage lets this node serve clients. The image must be current.
