@@ -457,6 +457,8 @@ fn isr_causes(
         if new.replicas.contains(&node) {
             unavailable(node).unwrap_or(if old.leader == Some(node) {
                 Cause::Withdrawn(node)
+            } else if old.rebooted.contains(&node) {
+                Cause::MayHaveLostRecords(node)
             } else {
                 Cause::Lagging(node)
             })
@@ -587,6 +589,15 @@ mod tests {
 
     fn logged(old: (Option<i32>, &[i32]), new: (Option<i32>, &[i32])) -> Vec<String> {
         logged_after(false, old, new)
+    }
+
+    #[test]
+    fn replica_that_leaves_the_isr_after_its_crash_is_not_logged_as_lagging() {
+        let (image, old) = (image(), PartitionImage { rebooted: nodes(&[4]), ..state(Some(3), &[3, 4]) });
+        assert_eq!(
+            logged_for(&broker_states(&image), &image, &[change("orders", 0, old, state(Some(3), &[3]))]),
+            ["ISR of orders-0 is now [3] (partition epoch 5): broker 4 may have lost records"]
+        );
     }
 
     #[test]

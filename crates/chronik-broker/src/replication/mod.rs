@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
+use chronik_remote::restore;
 use chronik_replication::FetchPosition;
 use chronik_types::{LeaderEpoch, NodeId, Now, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
@@ -342,8 +343,10 @@ impl ReplicaFetchers {
         if self.unreachable.is_empty() {
             return;
         }
+        // The leaders accept no connections until a restore has ended.
+        let may_fetch = !restore::is_pending(&self.cluster.metadata.image());
         let if_followed = |leader: &Arc<LeaderChannels>| {
-            (0 < leader.partition_count.load(Ordering::Relaxed)).then_some(leader.node)
+            (may_fetch && 0 < leader.partition_count.load(Ordering::Relaxed)).then_some(leader.node)
         };
         let followed = self.leaders.lock().values().filter_map(if_followed).collect();
         for UnreachableLeader { leader, lasted_ms, reason } in self.unreachable.due(now.monotonic, &followed)

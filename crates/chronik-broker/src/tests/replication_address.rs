@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_metadata::{Endpoint, RegisterBroker, UnfenceBroker};
+use chronik_metadata::{Endpoint, RegisterBroker, RemoteState, RestoreSource, SetRemoteState, UnfenceBroker};
 use chronik_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
 };
@@ -94,5 +94,19 @@ fn a_leader_that_stays_unreachable_is_counted_until_the_leader_changes() {
     assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 1);
     elect_leader(&fixture, 1);
     advance_seconds(2);
+    assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0);
+}
+
+#[test]
+fn a_leader_that_waits_for_a_restore_is_not_counted_as_unreachable() {
+    let (fixture, peers) = mixed_cluster();
+    elect_leader(&fixture, 2);
+    let (location, restore) = ("s3://b".to_owned(), Some(RestoreSource::default()));
+    let state = Some(RemoteState { location, generation: 1, restore, ..RemoteState::default() });
+    apply(&fixture, vec![SetRemoteState { expected_generation: 0, state }.into()]);
+    for _ in 0..8 {
+        peers.fail_all();
+        fixture.advance(1_000);
+    }
     assert_eq!(fixture.broker.fetchers.unreachable_leader_count(), 0);
 }
