@@ -35,9 +35,10 @@ impl Config {
         if !self.contacts().is_empty() {
             self.values.warn(format!(
                 "The data directory {} has no cluster, and {} is 'false', so this node waits to join one. If it should \
-                 have data, mount its volume. To bootstrap a new cluster, start its nodes once without that setting",
+                 have data, mount its volume. To {} cluster, start its nodes once without that setting",
                 self.data_dir.display(),
-                self.values.written(ENABLED)
+                self.values.written(ENABLED),
+                self.bootstrap_action()
             ));
         }
     }
@@ -50,12 +51,16 @@ impl Config {
         {
             return Ok(());
         }
-        let action = if self.restore.is_some() { "restore the" } else { "bootstrap a new" };
         Err(format!(
             "the data directory {} has no cluster, and {} is 'false'; mount the node's volume, or name a running \
-             cluster in CHRONIK_CLUSTER_JOIN. To {action} cluster, start the node once without that setting",
+             cluster in CHRONIK_CLUSTER_JOIN. To {} cluster, start the node once without that setting",
             self.data_dir.display(),
-            self.values.written(ENABLED)
+            self.values.written(ENABLED),
+            self.bootstrap_action()
         ))
+    }
+
+    fn bootstrap_action(&self) -> &'static str {
+        if self.restore.is_some() { "restore the" } else { "bootstrap a new" }
     }
 }
