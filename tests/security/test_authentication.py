@@ -266,6 +266,10 @@ def test_transition_mode_accepts_and_counts_unauthenticated_connections(binary: 
                 )
                 expect("an unauthenticated client reads", wire.fetch(anonymous, "orders")[:2], (0, count))
             expect("each connection is counted once", unsecured_count(), count)
+        with connect(node) as plaintext:
+            expect("admin without TLS", authenticate(plaintext, "admin", PASSWORD), 0)
+            wire.fetch(plaintext, "orders")
+        expect("a login without TLS is counted too", unsecured_count(), 3)
         node.stop()
         del node.settings["CHRONIK_SECURITY"]
         node.spawn()

@@ -58,6 +58,7 @@ pub trait Connections: Send + Sync {
 
 /// The listener's requirements and the peer's identity, as known before the first request.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Access {
     /// The listener's SASL mechanisms. If empty, SASL is not required.
     pub mechanisms: Arc<[Mechanism]>,
@@ -71,6 +72,8 @@ pub struct Access {
     pub console_user_address: Option<std::net::IpAddr>,
     /// Whether the connection is encrypted.
     pub is_encrypted: bool,
+    /// Whether the client has connected without TLS to a listener that will require it.
+    pub skips_tls: bool,
     /// Whether the client has connected to the controller listener, which serves only admin APIs.
     pub is_controller_listener: bool,
 }

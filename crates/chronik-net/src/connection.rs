@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     pub(crate) large_logins: Arc<tokio::sync::Semaphore>,
     /// Connections that are delayed by a connection creation rate.
     pub(crate) throttled: Arc<AdmissionQueue>,
-    /// The number of clients that sent requests without authenticating, while authentication was optional.
+    /// The number of clients that sent requests without authentication or TLS, while these were optional.
     pub(crate) unsecured_count: Arc<AtomicU64>,
     /// Rate-limits log lines about misbehaving clients.
     pub(crate) client_faults: LogRateLimiter,
@@ -293,7 +293,7 @@ struct Task {
     /// Whether a peer counts as a node on the basis of its first request, without authentication.
     trusts_unauthenticated_nodes: bool,
     /// Whether the check for a client that skips optional authentication is done, or does not apply.
-    is_anonymous_check_done: bool,
+    is_security_check_done: bool,
     /// Set until the client has completed required authentication.
     unauthenticated: Option<Unauthenticated>,
     connection: Arc<Connection>,
@@ -354,7 +354,7 @@ impl Task {
             permit,
             peer: Peer::Unknown,
             trusts_unauthenticated_nodes: true,
-            is_anonymous_check_done: !connection.access.is_sasl_optional,
+            is_security_check_done: !connection.access.is_sasl_optional,
             unauthenticated: None,
             connection,
             stream,
@@ -560,18 +560,20 @@ impl Task {
         self.run(frame, self.deadlines.active_at)
     }
 
-    /// Counts and logs a client that will be rejected once authentication is required.
-    fn check_anonymous_client(&mut self, api_key: i16) {
+    /// Counts and logs a client that will be rejected once authentication and TLS are required.
+    fn check_unsecured_client(&mut self, api_key: i16) {
         if PRE_AUTHENTICATION_APIS.contains(&api_key) {
             return;
         }
-        self.is_anonymous_check_done = true;
-        if *self.connection.principal() == Principal::anonymous() {
+        self.is_security_check_done = true;
+        let is_anonymous = *self.connection.principal() == Principal::anonymous();
+        if is_anonymous || self.connection.access.skips_tls {
             self.shared.unsecured_count.fetch_add(1, Ordering::Relaxed);
             self.shared.client_faults.log(self.shared.clock.monotonic(), || {
                 let peer = self.connection.peer;
+                let fault = if is_anonymous { "has not authenticated" } else { "does not use TLS" };
                 tracing::info!(
-                    "A client from {peer} has not authenticated; it will be rejected once \
+                    "A client from {peer} {fault}; it will be rejected once \
                  CHRONIK_SECURITY=transition is removed"
                 );
             });
@@ -615,8 +617,8 @@ impl Task {
             unauthenticated.requests_left =
                 unauthenticated.requests_left.checked_sub(1).ok_or(CloseReason::UnauthenticatedRequests)?;
         }
-        if !self.is_anonymous_check_done {
-            self.check_anonymous_client(api_key_of(&bytes));
+        if !self.is_security_check_done {
+            self.check_unsecured_client(api_key_of(&bytes));
         }
         let ticket = self.outbox.open(self.shared.budgets.response_lease(self.peer));
         let now = self.shared.clock.now_at(began_at.into_std());

@@ -262,7 +262,7 @@ impl Gauges {
         self.registry.connection_count()
     }
 
-    /// How many clients have sent requests without authenticating, on listeners where authentication is still optional.
+    /// How many clients have sent requests without authentication or TLS, on listeners where these are still optional.
     pub fn unsecured_count(&self) -> u64 {
         self.unsecured_count.load(Ordering::Relaxed)
     }

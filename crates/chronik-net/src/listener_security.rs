@@ -154,9 +154,10 @@ impl ListenerSecurity {
                 Err(CloseReason::OtherProtocol { actual: "without TLS", wanted: self.wanted() })
             }
             (None, true) => Err(CloseReason::OtherProtocol { actual: "with TLS", wanted: self.wanted() }),
-            (_, false) => {
-                let mechanisms = Arc::clone(&self.mechanisms.plain);
-                Ok((Stream::Plain(stream), Access { mechanisms, is_sasl_optional, ..Access::default() }))
+            (tls, false) => {
+                let (mechanisms, skips_tls) = (Arc::clone(&self.mechanisms.plain), tls.is_some());
+                let access = Access { mechanisms, is_sasl_optional, skips_tls, ..Access::default() };
+                Ok((Stream::Plain(stream), access))
             }
         }
     }

@@ -17,7 +17,7 @@ pub(super) fn collect(
     if let Some(sockets) = sockets {
         into.counter(
             "chronik_connections_unsecured",
-            "Unauthenticated clients that will be rejected once CHRONIK_SECURITY=transition is removed.",
+            "Clients without authentication or TLS that will be rejected once CHRONIK_SECURITY=transition is removed.",
             sockets.unsecured_count(),
         )?;
     }
