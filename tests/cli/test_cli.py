@@ -192,6 +192,11 @@ def test_production_profile_requires_typing_the_topic_name(tool: Tool) -> None:
     eventually("it is gone", lambda: tool.text("topic", "list", name) == "")
 
 
+def test_strict_doctor_needs_no_http_port_that_the_cluster_lacks(tool: Tool) -> None:
+    """The check of the clocks reads the HTTP port, which Apache Kafka does not have."""
+    eventually("doctor passes", lambda: "ok: reach" in tool.text("doctor", "reach", "clocks", "--strict"))
+
+
 def test_doctor_reports_records_that_expire_on_arrival(tool: Tool) -> None:
     """Records with old timestamps are deleted by retention soon after they arrive."""
     name = make_topic(tool, "cli-old", "-p", "1", "retention=7d")

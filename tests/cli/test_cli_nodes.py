@@ -217,6 +217,7 @@ def test_profile_authenticates_in_any_file_encoding(binary: Path) -> None:
         )
         doctor = ("exposed", "--command-config", f"{config}/login")
         eventually("doctor requests the token", lambda: "METRICS_TOKEN" in str(tool.json("doctor", *doctor, code=1)))
+        assert tool.json("doctor", "reach", *doctor, "--strict", code=10)["passed"] == ["reach"]
         tool.environment["CHRONIK_METRICS_TOKEN"] = token
         expect("a port with authentication", found(tool, *doctor), [])
         (config / "profiles.toml").write_text("[prod]\nbootstrap = 9092\n")

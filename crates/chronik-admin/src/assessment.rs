@@ -160,6 +160,14 @@ impl Assessment {
         self.quorum = quorum;
     }
 
+    /// Returns the voters that have never started. Only Chronik's leader knows that: Kafka's forgets it in an election.
+    pub(crate) fn unstarted_voters(&self) -> impl Iterator<Item = i32> {
+        let Quorum { leader, voters, started, .. } = &self.quorum;
+        let is_known = leader.is_some() && self.health().next().is_some();
+        let inactive = voters.iter().filter(move |(_, is_active)| is_known && !**is_active);
+        inactive.map(|(node, _)| *node).filter(|node| !started.contains(node))
+    }
+
     fn health(&self) -> impl Iterator<Item = (i32, &DescribeHealthResponse)> {
         self.reports.keys().filter_map(|id| Some((*id, self.health_of(*id)?)))
     }

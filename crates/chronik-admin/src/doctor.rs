@@ -86,6 +86,9 @@ pub struct DoctorReport {
     /// The reasons why some checks could not cover every node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
+    /// Whether each check that is possible on this cluster has covered every node.
+    #[serde(skip)]
+    pub is_complete: bool,
     /// The data format and the nodes' builds, if they are known.
     #[serde(flatten)]
     pub versions: Option<Versions>,
@@ -172,7 +175,7 @@ pub fn doctor(
     let stall = Deadline::after(REBALANCE_STALL);
     let ports = Deadline::after(limit.min(HTTP_TIMEOUT));
     let http_checks: Vec<&str> = HTTP_CHECKS.into_iter().filter(|check| is_wanted(check)).collect();
-    let mut skipped = Vec::new();
+    let mut http_gap = None;
     let (mut findings, events) = thread::scope(|scope| {
         let protocol_checks =
             scope.spawn(|| run_protocol_checks(client, bootstrap, &snapshot, Deadline::after(limit)));
@@ -181,10 +184,7 @@ pub fn doctor(
         let event_fetch = scope.spawn(|| is_wanted("groups").then(|| events(client, ports).ok()).flatten());
         let mut findings = Vec::new();
         if !http_checks.is_empty() {
-            let (found, skip_reason) = run_http_checks(client, &now, ports);
-            findings = found;
-            skipped
-                .extend(skip_reason.map(|skip_reason| format!("{}: {skip_reason}", http_checks.join(", "))));
+            (findings, http_gap) = run_http_checks(client, &now, ports);
         }
         findings.splice(..0, clusters.into_iter().flat_map(join_thread).chain(join_thread(protocol_checks)));
         (findings, join_thread(event_fetch).unwrap_or_default().events)
@@ -234,10 +234,14 @@ pub fn doctor(
     let passed = CHECKS
         .into_iter()
         .filter(|check| is_wanted(check) && findings.iter().all(|found| !found.fails(check)))
-        .filter(|check| skipped.is_empty() || !HTTP_CHECKS.contains(check))
+        .filter(|check| http_gap.is_none() || !HTTP_CHECKS.contains(check))
         .filter(|check| gaps.iter().all(|(incomplete, _)| incomplete != check))
         .filter(|check| is_remote_checked || *check != REMOTE_CHECK)
         .collect();
+    let is_complete =
+        http_gap.as_ref().is_none_or(|gap| gap.is_inherent) && remote_gap.is_none() && gaps.is_empty();
+    let mut skipped =
+        Vec::from_iter(http_gap.map(|gap| format!("{}: {}", http_checks.join(", "), gap.reason)));
     skipped.extend(remote_gap.map(|reason| format!("{REMOTE_CHECK}: {reason}")));
     skipped.extend(gaps.iter().map(|(check, reason)| format!("{check}: {reason}")));
     Ok(DoctorReport {
@@ -245,6 +249,7 @@ pub fn doctor(
         passed,
         findings,
         skipped,
+        is_complete,
         versions: snapshot.versions.clone().filter(|_| is_wanted("versions")),
     })
 }

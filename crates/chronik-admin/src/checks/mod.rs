@@ -40,7 +40,7 @@ use chronik_types::TimestampMs;
 use serde::Serialize;
 
 use crate::doctor::SecondSample;
-use crate::http_port::get_from_others;
+use crate::http_port::{PortError, get_from_others};
 use crate::snapshot::Snapshot;
 
 pub(crate) use clusters::check as check_cluster_ids;
@@ -193,14 +193,24 @@ pub(crate) fn run_sample_checks(snapshot: &Snapshot, second: &SecondSample) -> V
     findings
 }
 
-/// Runs the checks that read `/metrics`. Also returns the first reason why a node could not be checked.
+/// Why the checks that read `/metrics` do not cover every node.
+pub(crate) struct HttpGap {
+    /// The reason for the first such node.
+    pub(crate) reason: String,
+    /// Whether no node has an HTTP port, as in Apache Kafka.
+    pub(crate) is_inherent: bool,
+}
+
+/// Runs the checks that read `/metrics`.
 pub(crate) fn run_http_checks(
     client: &Client,
     now: impl Fn() -> TimestampMs,
     deadline: Deadline,
-) -> (Vec<Finding>, Option<String>) {
+) -> (Vec<Finding>, Option<HttpGap>) {
     let sent_at = now();
-    let mut responses: BTreeMap<_, _> = get_from_others(client, None, "/metrics", deadline)
+    let responses = get_from_others(client, None, "/metrics", deadline);
+    let is_inherent = responses.values().all(|response| matches!(response, Err(PortError::NoPort(_))));
+    let mut responses: BTreeMap<_, _> = responses
         .into_iter()
         .map(|(node, result)| (node, result.map_err(|error| error.to_string())))
         .collect();
@@ -227,7 +237,7 @@ pub(crate) fn run_http_checks(
     ] {
         findings.extend(check(&scrapes));
     }
-    (findings, responses.into_values().find_map(Result::err))
+    (findings, responses.into_values().find_map(Result::err).map(|reason| HttpGap { reason, is_inherent }))
 }
 
 #[cfg(test)]

@@ -101,10 +101,11 @@ pub(super) fn add_last_fetch_time(snapshot: &Snapshot, findings: &mut [Finding])
 }
 
 impl Snapshot {
-    /// Returns the nodes that are registered or host replicas but are not active.
+    /// Returns the nodes that are registered, host replicas or have yet to start as voters, but are not active.
     pub fn offline_nodes(&self) -> BTreeSet<i32> {
         let replicas = self.layout.partitions().flat_map(|(_, partition)| partition.replicas.iter().copied());
         let mut known: BTreeSet<i32> = replicas.chain(self.assessment.fenced.keys().copied()).collect();
+        known.extend(self.assessment.unstarted_voters());
         for node in &self.layout.nodes {
             known.remove(&node.id);
         }

@@ -92,6 +92,16 @@ fn healthy_cluster_has_no_findings() {
 }
 
 #[test]
+fn voter_that_has_never_started_is_offline() {
+    let mut snapshot = cluster(&[1, 2], &[]);
+    let overview = Overview::new(&snapshot);
+    assert_eq!(overview.verdict, "2 of 3 nodes are ready: node 3 is offline. 1 error found.");
+    assert!(!overview.is_well);
+    snapshot.assessment.reports.clear();
+    assert!(snapshot.offline_nodes().is_empty(), "in Kafka, it may be a controller that has run");
+}
+
+#[test]
 fn offline_node_and_its_effects_are_reported() {
     let snapshot = cluster(&[1, 3], &["orders 2 1,2,3/1,3", "audit 2 2,1/1", "notes 1 2/"]);
     let wanted = [

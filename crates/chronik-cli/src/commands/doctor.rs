@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
     /// groups, balance, links, schemas, tables, configs, acls, identity, limits, clocks, data, exposed, build.
     #[arg(value_name = "CHECK", value_parser = PossibleValuesParser::new(CHECKS), hide_possible_values = true)]
     checks: Vec<String>,
-    /// Exit with code 10 on warnings (!) too; notes (i) never affect the exit code.
+    /// Exit with code 10 on warnings (!) and incomplete checks too; notes (i) never affect the exit code.
     #[arg(long)]
     strict: bool,
 }
@@ -56,6 +56,6 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     if !has_result && !report.skipped.is_empty() {
         return Err(CliError::no_data("no check is complete", &report.skipped));
     }
-    let is_clean = report.findings.iter().all(|finding| finding.level == Level::Note);
+    let is_clean = report.is_complete && report.findings.iter().all(|finding| finding.level == Level::Note);
     Ok(Exit::from_health(if arguments.strict { is_clean } else { report.is_well }))
 }
