@@ -16,7 +16,7 @@ use crate::changes::Visitor;
 use crate::log::{View, Writer};
 use crate::producer_state::ProducerState;
 use crate::reader::choose_segment;
-use crate::{Log, LogError, LogManager, names};
+use crate::{EpochEndOffset, Log, LogError, LogManager, names};
 
 /// The value of `guarded_below` while readers skip all gaps.
 pub(crate) const UNGUARDED: i64 = i64::MIN;
@@ -180,8 +180,10 @@ impl Log {
     pub fn settle_lost_tail(&self, leader_end: Option<Offset>) -> Option<Range<Offset>> {
         let mut slot = self.lost_tail.lock();
         let (tail, log_end) = ((*slot)?, self.log_end_offset());
-        let replaced =
-            self.end_offset_for_epoch(tail.epoch).map(|it| it.end_offset).filter(|it| *it < log_end);
+        // A follower counts a compaction gap toward the next epoch, so only that epoch's first batch is evidence.
+        let is_early = |it: &EpochEndOffset| it.end_offset < tail.end.min(log_end);
+        let early = self.end_offset_for_epoch(tail.epoch).filter(is_early);
+        let replaced = early.and_then(|_| self.end_offset_for_consumers(tail.epoch)).map(|it| it.end_offset);
         let from = replaced.into_iter().chain(leader_end).min().filter(|from| *from < tail.end);
         slot.take_if(|_| from.is_some() || tail.end <= log_end);
         let lost = from?..tail.end;

@@ -960,6 +960,26 @@ fn a_segment_created_by_the_previous_process_gets_its_directory_entry_synced() {
     }
 }
 
+#[test]
+fn a_lost_tail_is_reported_if_a_later_epoch_has_its_offsets_but_not_if_they_were_compacted() {
+    for (next_offset, lost) in [(15, Some(Offset(15)..Offset(20))), (25, None)] {
+        let node = Node::new(LogConfig::default());
+        let log = node.log();
+        append_up_to(&log, 20, 3);
+        log.set_high_watermark(Offset(20));
+        log.sync().unwrap();
+        node.manager.maintain(now_at(10_000));
+        let len_bytes = node.disk.read_file(&segment(0, "log")).unwrap().len() as u64;
+        node.disk.open(&segment(0, "log"), OpenMode::ReadWrite).unwrap().truncate(len_bytes / 2).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        let log = node.log();
+        assert_eq!(log.lost_tail().map(|tail| tail.end), Some(Offset(20)));
+        let records = copied(batch(BASE_MS, &[b"of the next leader"]), next_offset, 4);
+        log.append_as_follower(now_at(0), records, LeaderEpoch(4)).unwrap();
+        assert_eq!((log.settle_lost_tail(None), log.lost_tail()), (lost, None));
+    }
+}
+
 /// The checkpoint's size for the segment no longer applies, however long the file grows again.
 #[test]
 fn a_segment_found_shorter_is_not_trusted_by_its_checkpointed_size() {
