@@ -2,7 +2,8 @@
 {
   const isDark = () => document.documentElement.matches(".ayu, .coal, .navy");
   const wasDark = isDark();
-  mermaid.initialize({ startOnLoad: true, theme: wasDark ? "dark" : "neutral", sequence: { actorMargin: 10 } });
+  const theme = wasDark ? "dark" : "neutral";
+  window.mermaid.initialize({ startOnLoad: true, theme, sequence: { actorMargin: 10 } });
   // A diagram replaces its source, so only a reload draws it again.
   new MutationObserver(() => {
     if (isDark() !== wasDark && document.querySelector(".mermaid")) location.reload();

@@ -266,7 +266,7 @@ class Site:
 
         return until_successful(attempt)
 
-    def produce(
+    def produce_batch(
         self, topic: str, batch: bytes = b"", partition: int = 0, transactional_id: str | None = None
     ) -> Message:
         """Produce a batch, by default of one record. Return the partition's response."""
@@ -278,8 +278,8 @@ class Site:
     def try_append(
         self, topic: str, batch: bytes = b"", partition: int = 0, transactional_id: str | None = None
     ) -> tuple[int, int]:
-        """Like `produce`. Return the error code and the base offset."""
-        result = self.produce(topic, batch, partition, transactional_id)
+        """Like `produce_batch`. Return the error code and the base offset."""
+        result = self.produce_batch(topic, batch, partition, transactional_id)
         return result["ErrorCode"], result["BaseOffset"]
 
     def append(self, topic: str, batch: bytes = b"", partition: int = 0, transactional_id: str | None = None) -> int:

@@ -160,7 +160,7 @@ class Link:
         """Check that each partition accepts a record at its end."""
 
         def write(topic: str, partition: int) -> tuple[int, int]:
-            response = self.destination.produce(topic, partition=partition)
+            response = self.destination.produce_batch(topic, partition=partition)
             # After a kill of all nodes, the ISR is still full at the election, and then shrinks for a moment.
             assert "min.insync.replicas" not in (response["ErrorMessage"] or ""), response["ErrorMessage"]
             return response["ErrorCode"], response["BaseOffset"]
