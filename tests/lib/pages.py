@@ -118,11 +118,12 @@ def prose(page: str) -> str:
 def is_as_shown(shown: str, printed: str, varies: Sequence[str] = ()) -> bool:
     """Whether the output matches, apart from times, sizes, ids, column widths and matches of `varies`.
 
-    `…` in the shown output matches anything.
+    `…` in the shown output matches anything. The progress lines of `--wait` depend on timing, and are ignored.
     """
 
     def plain(text: str) -> str:
-        text = "".join(" ".join(line.split()) + "\n" for line in text.splitlines() if line.strip())
+        lines = [line for line in text.splitlines() if line.strip() and not line.startswith("waiting: ")]
+        text = "".join(" ".join(line.split()) + "\n" for line in lines)
         for pattern, name in [*((it, "<varies>") for it in varies), *TIMES_SIZES_AND_IDS.items()]:
             text = re.sub(pattern, name, text, flags=re.M)
         return text
