@@ -216,10 +216,10 @@ impl Partition {
                     return state.leader_epoch == self.leader_epoch()
                         && (is_stuck || self.is_takeover_overdue(state.isr.contains(&node)));
                 }
-                let has_fetched_past_hole = state.leader_epoch == self.leader_epoch() && has_fetched_past;
                 // With a hole before its start, a follower falls out of the ISR by itself, but never out of the ELR.
                 state.elr.contains(&node) && (is_within || state.leader.is_some())
-                    || is_within && (state.isr.contains(&node) || has_fetched_past_hole)
+                    || is_within && state.isr.contains(&node)
+                    || has_fetched_past && state.leader_epoch == self.leader_epoch()
             })
     }
 }

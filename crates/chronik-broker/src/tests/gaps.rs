@@ -16,7 +16,8 @@ use chronik_protocol::records::{BatchIter, BatchOptions};
 use chronik_types::{ErrorCode, NodeId, Offset};
 
 use super::followers::{
-    apply_response, as_stored, batch, empty_response, follower_request, only_partition, update_isr, write,
+    apply_response, as_stored, batch, diverging, empty_response, follower_request, only_partition,
+    update_isr, write,
 };
 use super::leadership::{
     INDEX, TOPIC, apply, elect_leader, idempotent_options, produce_with, replica_fetch, three_brokers,
@@ -152,6 +153,21 @@ fn a_running_follower_that_loses_a_segment_truncates_only_in_a_new_leader_epoch(
         offer(&fixture, 2);
         assert_eq!((offsets(&fixture), partition.leader_epoch().get()), ((0, 2), epoch.get() + 1));
     }
+}
+
+#[test]
+fn a_follower_that_finds_a_loss_while_it_truncates_gets_a_new_leader_epoch_too() {
+    let fixture = leader();
+    elect_leader(&fixture, 2);
+    let fixture = fixture.restart();
+    update_isr(&fixture, &[2, 3]);
+    let epoch = fixture.partition("shared", 0).fetch_position().current_leader_epoch.get();
+    remove_segment(&fixture.disk, "shared", 0);
+    apply_response(&fixture, diverging(epoch, 6, (0, 1)));
+    assert_eq!(offsets(&fixture), (1, 1), "the hole now precedes the log start offset");
+    assert_eq!(settle(&fixture), (2, vec![2, 3]));
+    offer(&fixture, 0);
+    assert_eq!(offsets(&fixture), (0, 0));
 }
 
 /// A follower opens its partition only for the first response.
