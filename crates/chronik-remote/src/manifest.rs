@@ -139,6 +139,11 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// The number of data objects, including those in pages.
+    pub fn object_count(&self) -> usize {
+        self.pages.len() * PAGE_ENTRIES + self.objects.len()
+    }
+
     /// Removes the pages and objects that lie wholly below an offset.
     pub fn remove_below(&mut self, offset: i64) {
         self.pages.retain(|page| offset < page.span.end_offset);

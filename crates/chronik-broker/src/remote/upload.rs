@@ -33,6 +33,11 @@ const PUT_RETRY_MS: u64 = 100;
 const HALVINGS_MAX: u32 = 4;
 /// The age at which the backup of a compacted log is replaced, so that deleted keys leave the bucket too.
 const FULL_UPLOAD_AGE_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+/// The number of objects from which that backup is replaced if they are small. Otherwise it grows by one in each upload.
+const SMALL_OBJECTS_MAX: u64 = 32;
+/// Objects are small if their average is below this fraction of the full size. That also bounds the bytes that
+/// replacements add to each upload.
+const SMALL_OBJECT_DIVISOR: u64 = 512;
 
 /// The write of one object. It begins when it is polled.
 pub(super) trait Write: Future<Output = Result<(), Failure>> + Send {}
@@ -69,6 +74,16 @@ impl Remote {
         })
     }
 
+    /// Whether the backup of a compacted log should be replaced, because it has many small objects.
+    fn is_backup_fragmented(&self, partition: &Partition, head: &RemoteHead, manifest: &Manifest) -> bool {
+        let (log, count) = (partition.log(), manifest.object_count() as u64);
+        log.config().cleanup_policy.compact
+            && SMALL_OBJECTS_MAX <= count
+            && log.size_bytes() / count < self.cluster.config.remote.object_bytes / SMALL_OBJECT_DIVISOR
+            && !head.is_tiered
+            && may_replace(partition, head)
+    }
+
     /// Uploads and commits the due part of a backlog of about `size_bytes`.
     pub(super) async fn upload(
         self: Arc<Self>,
@@ -94,7 +109,8 @@ impl Remote {
         let base = if extent == Extent::Replacement || self.is_backup_outdated(began, &partition, &head) {
             None
         } else {
-            self.base_manifest(&partition, &head).await?
+            let base = self.base_manifest(&partition, &head).await?;
+            base.filter(|manifest| !self.is_backup_fragmented(&partition, &head, manifest))
         };
         // Read first, so that it holds for the stable offset.
         let is_settled = partition.is_settled();

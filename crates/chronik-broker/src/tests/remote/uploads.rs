@@ -2,8 +2,9 @@
 
 use chronik_disk::Crash;
 use chronik_log::AppendOrigin;
-use chronik_metadata::{ConfigResource, RaiseLeaderEpoch, SetConfig};
+use chronik_metadata::{ConfigResource, FORMAT_VERSION_MAX, RaiseLeaderEpoch, SetConfig};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
+use chronik_remote::Manifest;
 use chronik_types::{ProducerEpoch, ProducerId, TimestampMs};
 
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS};
@@ -210,6 +211,22 @@ fn backup_of_a_compacted_log_is_replaced_when_it_has_doubled() {
     setup.pass(5_000);
     assert!(size_bytes() < before / 10, "{} of {before}", size_bytes());
     assert_eq!(setup.head().end_offset(), 40);
+}
+
+#[test]
+fn backup_of_a_compacted_log_is_replaced_when_it_has_many_small_objects() {
+    for (value_bytes, object_count) in [(10, 8), (3_000, 40)] {
+        let setup = Setup::without_topic(FORMAT_VERSION_MAX, |config| config.remote.object_bytes = 1 << 20);
+        setup.fixture.create_topic(TOPIC, 1, &COMPACTED);
+        for key in 0..40 {
+            put(&setup, &key.to_string(), Some(&vec![0; value_bytes]));
+            setup.pass(2 * UPLOAD_INTERVAL_MS);
+        }
+        let key = setup.keys(".manifest").pop().unwrap();
+        let manifest = Manifest::decode(&key, &setup.bucket.inner.objects()[&key]).unwrap();
+        assert_eq!(manifest.object_count(), object_count);
+        assert_eq!((manifest.objects[0].span.base_offset, setup.head().end_offset()), (0, 40));
+    }
 }
 
 #[test]
