@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_protocol::records::BatchIter;
 use chronik_remote::hold::Hold;
 use chronik_remote::keys::split_key;
 use chronik_remote::{MemoryBucket, owner};
@@ -11,6 +12,7 @@ use chronik_types::NodeId;
 
 use super::tiered_logs;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
+use crate::cluster::corruption::{contents, segments};
 use crate::cluster::effects::Incarnation;
 use crate::cluster::node::Node;
 use crate::cluster::remote::contents::Object;
@@ -20,7 +22,7 @@ use crate::cluster::remote::contents::Object;
 pub(super) struct Proofs {
     /// The data objects that a node has read from the cluster's bucket.
     read: BTreeSet<String>,
-    /// The committed offsets in each tiered log at the last periodic check.
+    /// The committed offsets on the disk of each tiered log at the last periodic check.
     local: BTreeMap<(Incarnation, PartitionKey), Range<i64>>,
     /// The last leader that has skipped records that it had lost, and the local start that it has chosen.
     skips: BTreeMap<PartitionKey, (NodeId, i64)>,
@@ -63,7 +65,9 @@ impl Checkers {
         let (former, is_replaced) = (std::mem::take(&mut self.remote.proofs.local), self.is_replaced(store));
         for (node, process, key, log) in tiered_logs(nodes) {
             let (replica, start) = ((process.incarnation, key), log.log_start_offset().get());
-            self.remote.proofs.local.insert(replica, start..log.high_watermark().get());
+            let end = log.high_watermark().get();
+            let stored_start = self.first_intact_offset(node, key).map_or(end, |it| it.max(start));
+            self.remote.proofs.local.insert(replica, stored_start..end);
             let Some((before, uploads)) = former.get(&replica).zip(self.remote.uploads.get(&key)) else {
                 continue;
             };
@@ -93,6 +97,16 @@ impl Checkers {
                 self.report(Rule::Proof, text);
             }
         }
+    }
+
+    /// The first offset that a node's disk still has. A log does not know yet what a fault has just destroyed.
+    fn first_intact_offset(&self, node: &Node, key: PartitionKey) -> Option<i64> {
+        let name = format!("{}-{}", self.topic_name(key), key.partition);
+        segments(&node.disk, &name).iter().find_map(|path| {
+            let bytes = contents(&node.disk, path);
+            let mut batches = BatchIter::new(&bytes).map_while(Result::ok);
+            batches.find(|it| it.header.check_crc(it.bytes).is_ok()).map(|it| it.header.base_offset.get())
+        })
     }
 
     /// Whether the bucket has the records of an object in another one, which a node has seen there.
