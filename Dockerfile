@@ -8,7 +8,7 @@
 # BASE is the runtime image, and BUILD_BASE is the build image. The C library in BASE must be at least as new as the one
 # in BUILD_BASE, or on the machine that built the binary.
 ARG BASE=debian:bookworm-slim
-ARG BUILD_BASE=rust:1.95-slim-bookworm
+ARG BUILD_BASE=rust:1.100-slim-bookworm
 
 # The workspace with empty sources. It changes only with the manifests, so the layer that compiles the dependencies stays
 # cached. A cache mount would need BuildKit, which docker-compose 1 does not use.

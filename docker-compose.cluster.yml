@@ -48,7 +48,7 @@ services:
       context: .
       args:
         BASE: ${CHRONIK_BASE:-debian:bookworm-slim}
-        BUILD_BASE: ${CHRONIK_BUILD_BASE:-rust:1.95-slim-bookworm}
+        BUILD_BASE: ${CHRONIK_BUILD_BASE:-rust:1.100-slim-bookworm}
         BINARY: ${CHRONIK_IMAGE_BINARY:-}
     entrypoint: ["true"]
     network_mode: none

@@ -77,8 +77,7 @@ pub fn disks(
             partitions: layout
                 .topics
                 .get(name.as_str())
-                .map(|topic| topic.partitions.iter().map(|partition| partition.index).collect())
-                .unwrap_or_default(),
+                .map_or_default(|topic| topic.partitions.iter().map(|partition| partition.index).collect()),
         });
         described.collect::<Vec<_>>()
     });

@@ -102,7 +102,7 @@ pub(crate) fn http_addresses(
     let addresses = broker_config(client, HTTP_PORT, deadline).into_iter().map(|(id, port)| {
         let address = port.and_then(|port| {
             let port = port.and_then(|port| port.parse().ok()).ok_or(PortError::NoPort(id))?;
-            let host = nodes.get(&id).map(|node| node.address.host.clone()).unwrap_or_default();
+            let host = nodes.get(&id).map_or_default(|node| node.address.host.clone());
             let address = Address { host, port };
             match *owners.entry(address.clone()).or_insert(id) {
                 other if other == id => Ok(on_open_loopback(address, deadline)),

@@ -181,7 +181,7 @@ pub fn remove_node(
         (Err(AdminError::Rejected { reason, .. } | AdminError::NotPermitted { reason, .. }), shortage) => {
             Err(AdminError::Rejected {
                 operation: format!("cannot remove node {node}"),
-                reason: reason + &shortage.map(|shortage| format!("; {shortage}")).unwrap_or_default(),
+                reason: reason + &shortage.map_or_default(|shortage| format!("; {shortage}")),
             })
         }
         (outcome, _) => outcome,

@@ -197,7 +197,7 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
                 log_bytes: usage.map(|disks| disks.log_bytes),
                 disk_bytes: usage.and_then(|disks| disks.total_bytes),
                 disk_free_bytes: usage.and_then(|disks| disks.free_bytes),
-                log_dirs: usage.map(|disks| disks.dirs.clone()).unwrap_or_default(),
+                log_dirs: usage.map_or_default(|disks| disks.dirs.clone()),
             }
         })
         .collect();

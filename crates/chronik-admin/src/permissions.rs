@@ -32,7 +32,7 @@ pub fn topic_operations<'a>(
         include_topic_authorized_operations: true,
         ..MetadataRequest::default()
     };
-    let topics = client.metadata(&request, deadline).map(|response| response.topics).unwrap_or_default();
+    let topics = client.metadata(&request, deadline).map_or_default(|response| response.topics);
     let described = topics.into_iter().filter(|topic| to_error(topic.error_code).is_none());
     described
         .filter_map(|it| Some((it.name?, Operations::from_bits(it.topic_authorized_operations))))
@@ -88,7 +88,7 @@ pub(crate) fn require_on_group(
         STREAMS => describe!(StreamsGroupDescribeRequestV1, group_ids, ..Default::default()),
         _ => describe!(DescribeGroupsRequest, groups),
     };
-    let operations = bits.map(Operations::from_bits).unwrap_or_default();
+    let operations = bits.map_or_default(Operations::from_bits);
     let denied = permissions.iter().find(|(_, is_allowed)| !is_allowed(operations));
     denied.map_or(Ok(()), |(permission, _)| {
         let message = format!("it requires {permission} on group {}", group.group);

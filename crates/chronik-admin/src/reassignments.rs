@@ -129,7 +129,7 @@ pub fn validate_cancellations(
     let layout = Layout::fetch_all(client, deadline)?;
     for it in moves {
         let id = TopicPartition::new(it.topic.as_str(), it.partition);
-        let in_sync = layout.partition(&id).map(|partition| partition.in_sync.as_slice()).unwrap_or_default();
+        let in_sync = layout.partition(&id).map_or_default(|partition| partition.in_sync.as_slice());
         if !in_sync.is_empty() && in_sync.iter().all(|node| it.adding.contains(node)) {
             return Err(AdminError::Rejected {
                 operation: format!("cannot cancel the reassignment of {id}"),

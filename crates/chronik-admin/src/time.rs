@@ -85,7 +85,7 @@ pub fn parse_timestamp(text: &str, now: TimestampMs) -> Option<TimestampMs> {
 
 /// Parses `2026-12-21` or `2026-1-5` as milliseconds since the epoch. Years before 1970 are rejected.
 fn parse_date(text: &str) -> Option<i64> {
-    let mut numbers = text.splitn(3, '-').map(|number| Some(number).filter(|_| !number.starts_with('+')));
+    let mut numbers = text.splitn(3, '-').map(|number| (!number.starts_with('+')).then_some(number));
     let (year, month, day) = (numbers.next()??, numbers.next()??, numbers.next()??);
     let date = Date::new(year.parse().ok()?, month.parse().ok()?, day.parse().ok()?).ok()?;
     i64::try_from(date.duration_since(EPOCH.date()).as_millis()).ok().filter(|ms| *ms >= 0)

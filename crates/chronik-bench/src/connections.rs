@@ -124,7 +124,7 @@ impl<'a, Q: Ask, T> Connections<'a, Q, T> {
             self.shared.retry(error.into())?;
             events.push((
                 node,
-                Event::Disconnect(self.open.remove(&node).map(|open| open.in_flight).unwrap_or_default()),
+                Event::Disconnect(self.open.remove(&node).map_or_default(|open| open.in_flight)),
             ));
         }
         Ok(events)

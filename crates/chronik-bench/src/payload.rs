@@ -48,7 +48,7 @@ impl Payloads {
         let rest_bytes = record_bytes.saturating_sub(RECORD_BYTES_MIN);
         let mut filler = vec![0; FILLER_BYTES + rest_bytes];
         getrandom::fill(&mut filler)?;
-        for block in filler.chunks_exact_mut(BLOCK_BYTES) {
+        for block in filler.as_chunks_mut::<BLOCK_BYTES>().0 {
             block[..BLOCK_BYTES / 2].fill(0);
         }
         Ok(Self { run_id: getrandom::u32()?, rest_bytes, filler })

@@ -104,7 +104,7 @@ impl ProducerIds {
 
 /// Logs a failed reservation, and returns a retriable error because such failures are transient.
 fn refused(error: &ProposeError) -> ErrorCode {
-    let cause = std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default();
+    let cause = std::error::Error::source(error).map_or_default(|cause| format!(": {cause}"));
     tracing::warn!("cannot allocate a block of producer ids: {error}{cause}");
     TRY_AGAIN
 }

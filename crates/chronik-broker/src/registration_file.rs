@@ -159,7 +159,7 @@ impl RegistrationFile {
             |path: &Path| self.read(path).map(|record| (record.registration.epoch, record.synced_topics));
         let own = read(&self.path);
         let do_agree = self.copies.iter().all(|(path, is_known)| !is_known || read(path) == own);
-        own.filter(|_| do_agree).map(|(_, topics)| topics).unwrap_or_default()
+        own.filter(|_| do_agree).map_or_default(|(_, topics)| topics)
     }
 
     /// Replaces the synced topics. Every other change of the file removes them.
@@ -202,7 +202,7 @@ impl RegistrationFile {
 
     /// Returns the incarnations that have run on this disk since [`Self::disk_epoch`], even if records were lost.
     pub(crate) fn disk_incarnations(&self) -> Vec<u128> {
-        self.read(&self.path).map(|record| record.registration.incarnations).unwrap_or_default()
+        self.read(&self.path).map_or_default(|record| record.registration.incarnations)
     }
 
     /// Records a graceful shutdown under `epoch`, or under the previous registration if this process never had one

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::DiskFile;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 pub(crate) use record_memory::{RecordLease, RecordMemory};
 
@@ -32,7 +32,7 @@ pub enum Reply {
 #[derive(Debug, Default)]
 pub struct Response {
     /// The parts, in order. Only a response with records has more than one.
-    pub parts: SmallVec<[ResponsePart; 1]>,
+    pub parts: SmallVec<ResponsePart, 1>,
 }
 
 impl Response {
@@ -44,7 +44,7 @@ impl Response {
 
 impl From<Bytes> for Response {
     fn from(bytes: Bytes) -> Self {
-        Self { parts: smallvec![ResponsePart::Bytes(bytes)] }
+        Self { parts: SmallVec::from([ResponsePart::Bytes(bytes)]) }
     }
 }
 

@@ -278,7 +278,7 @@ mod tests {
         while let Some(command) = commands.pop() {
             let options = command.get_arguments().map(|option| (option.get_help(), option.get_long_help()));
             for (summary, long) in options.chain([(command.get_about(), command.get_long_about())]) {
-                let summary = summary.map(ToString::to_string).unwrap_or_default();
+                let summary = summary.map_or_default(ToString::to_string);
                 let verb = summary.split([' ', ',']).next().unwrap_or_default();
                 let is_imperative = !verb.is_empty()
                     && (!verb.ends_with('s') || verb.ends_with("ss"))

@@ -55,7 +55,7 @@ fn add(command: &mut Command, path: &str, page: &mut String) {
         if !others.is_empty() {
             write(page, format_args!("\nAlso accepted, as in Kafka's tools: {}.\n", others.join(", ")));
         }
-        let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let after = command.get_after_help().map_or_default(ToString::to_string);
         let (remarks, examples) = after.split_once("Examples:").unwrap_or((&after, ""));
         if !remarks.trim().is_empty() {
             write(page, format_args!("\n{}\n", remarks.trim()));
@@ -84,8 +84,7 @@ fn describe(argument: &Arg, page: &mut String) {
         .flatten()
         .collect::<Vec<_>>()
         .join(" ");
-    let help =
-        argument.get_long_help().or_else(|| argument.get_help()).map(ToString::to_string).unwrap_or_default();
+    let help = argument.get_long_help().or_else(|| argument.get_help()).map_or_default(ToString::to_string);
     let default = argument.get_default_values().first().and_then(|value| value.to_str());
     let default = default.filter(|value| *value != "false").map(|value| format!(" Default: `{value}`."));
     let default = default.unwrap_or_default();

@@ -39,7 +39,7 @@ pub(crate) enum CliError {
     #[error("{0}")]
     Usage(String),
     /// The cluster is unreachable or did not respond in time.
-    #[error("{source}{}", origin.as_ref().map(|origin| format!(". The address is from {origin}")).unwrap_or_default())]
+    #[error("{source}{}", origin.as_ref().map_or_default(|origin| format!(". The address is from {origin}")))]
     Unreachable {
         /// The source of the bootstrap address, if the address may be wrong.
         origin: Option<String>,

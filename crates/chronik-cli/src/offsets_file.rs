@@ -21,7 +21,7 @@ pub(crate) fn line(group: Option<&str>, id: &TopicPartition, offset: i64) -> Str
             format!("{text},")
         }
     };
-    format!("{}{}{},{offset}\n", group.map(field).unwrap_or_default(), field(&id.topic), id.partition.0)
+    format!("{}{}{},{offset}\n", group.map_or_default(field), field(&id.topic), id.partition.0)
 }
 
 /// The offsets in a file.

@@ -94,8 +94,7 @@ impl HttpStream {
         let mut stream =
             connect(proxy_address, proxy_tls.as_ref(), deadline).map_err(|error| error.cause())?;
         let credentials = proxy.basic_auth().and_then(|value| value.to_str().ok());
-        let authorization =
-            credentials.map(|it| format!("Proxy-Authorization: {it}\r\n")).unwrap_or_default();
+        let authorization = credentials.map_or_default(|it| format!("Proxy-Authorization: {it}\r\n"));
         let Some(tls) = tls else {
             return Ok(Self { stream, mode: Mode::Forward { origin, authorization } });
         };

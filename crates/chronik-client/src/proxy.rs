@@ -37,12 +37,12 @@ impl ProxyVariables {
 
     /// Whether requests for a URL go through the proxy.
     pub(crate) fn covers(&self, target: &Uri) -> bool {
-        Matcher::builder().all("proxy").no(&self.excluded).build().intercept(target).is_some()
+        Matcher::builder().all("proxy").no(&self.excluded).build_lossy().intercept(target).is_some()
     }
 
     /// The proxy's URL and credentials, unless that URL is invalid.
     pub(crate) fn server(&self, target: &Uri) -> Option<Intercept> {
-        Matcher::builder().all(&self.url).build().intercept(target)
+        Matcher::builder().all(&self.url).build_lossy().intercept(target)
     }
 }
 

@@ -262,7 +262,7 @@ impl Ask for LeaveGroupRequest {
         if version >= 3 {
             return self;
         }
-        let member_id = self.members.into_iter().next().map(|member| member.member_id).unwrap_or_default();
+        let member_id = self.members.into_iter().next().map_or_default(|member| member.member_id);
         Self { group_id: self.group_id, member_id, members: Vec::new() }
     }
 }

@@ -192,7 +192,7 @@ impl SaslCredentials {
         })?;
         let option = |name: &str| Some(entry.as_ref()?.options.get(name)?.expose().to_owned());
         if mechanism == Mechanism::OAuthBearer {
-            let options = entry.map(|entry| entry.options).unwrap_or_default();
+            let options = entry.map_or_default(|entry| entry.options);
             return Ok(Self {
                 tokens: Some(Tokens::from_settings(get, &options, open)?),
                 extensions: oauth::extensions(get, &options)?,

@@ -159,8 +159,7 @@ mod tests {
             assert!(output.contains("1 passed"), "{output}");
             return;
         }
-        let system =
-            trust_store(&|_| None, &Source::file).map(|store| store.source.to_string()).unwrap_or_default();
+        let system = trust_store(&|_| None, &Source::file).map_or_default(|store| store.source.to_string());
         assert_ne!(system, CA, "the CA from SSL_CERT_FILE is trusted");
     }
 

@@ -32,8 +32,7 @@ const TYPO_DISTANCE_MAX: usize = 2;
 
 /// Returns whether the protocol uses a setting.
 pub(crate) fn applies(properties: &BTreeMap<String, String>, name: &str) -> bool {
-    let protocol =
-        properties.get(PROTOCOL).map(|value| value.trim().to_ascii_uppercase()).unwrap_or_default();
+    let protocol = properties.get(PROTOCOL).map_or_default(|value| value.trim().to_ascii_uppercase());
     let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
     match name.split('.').next() {
         Some("ssl") => has_tls,

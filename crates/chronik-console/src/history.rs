@@ -146,8 +146,7 @@ impl History {
         while self.ends.len() > 1 && self.ends.get(1).is_some_and(|(then, _)| at - then >= RATE_MS) {
             self.ends.pop_front();
         }
-        let rates =
-            self.ends.front().map(|(then, before)| rates(before, &ends, at - then)).unwrap_or_default();
+        let rates = self.ends.front().map_or_default(|(then, before)| rates(before, &ends, at - then));
         self.ends.push_back((at, ends));
 
         let lags = snapshot.groups.groups.iter().filter_map(|group| {
@@ -228,8 +227,7 @@ impl History {
     /// time between background samples.
     pub(crate) fn plots(&self, interval: Duration) -> Value {
         let lines = |of: Field| {
-            let newest =
-                self.samples.back().map(|sample| largest(of(sample).clone(), LINES_MAX)).unwrap_or_default();
+            let newest = self.samples.back().map_or_default(|sample| largest(of(sample).clone(), LINES_MAX));
             let line = |name: &Arc<str>| {
                 let values =
                     self.samples.iter().map(|sample| of(sample).get(name).map(|value| rounded(*value)));

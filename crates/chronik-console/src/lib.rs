@@ -290,7 +290,7 @@ impl Console {
     pub fn watch(&self, data_path: &str, sink: Sink) {
         let (path, query) = data_path.split_once('?').unwrap_or((data_path, ""));
         let (found, query) = (RouteMatch::find("GET", &format!("{}{path}", Self::API)), Query::parse(query));
-        let name = found.as_ref().map(|found| found.parameter(0).to_owned()).unwrap_or_default();
+        let name = found.as_ref().map_or_default(|found| found.parameter(0).to_owned());
         let page =
             found.and_then(|found| if let Route::Page(page) = found.route { Some(page) } else { None });
         let interest = page.map_or(Interest::Nodes, |page| Interest::of(page, &name));

@@ -274,7 +274,7 @@ fn nodes(view: &ClusterView) -> Value {
         if let Some(row) = row.as_object_mut() {
             row.insert("votes".to_owned(), json!(snapshot.assessment.is_voter(node.node)));
             row.insert("may_stop".to_owned(), json!(without.as_ref().is_some_and(|it| it.is_well)));
-            row.insert("without".to_owned(), json!(without.map(|it| it.findings).unwrap_or_default()));
+            row.insert("without".to_owned(), json!(without.map_or_default(|it| it.findings)));
         }
         row
     };

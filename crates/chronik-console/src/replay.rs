@@ -88,7 +88,7 @@ pub(crate) fn handle(
     let plan = replay.plan(&mut within(PLAN_TIME_MAX, too_long))?;
     if plan.targets.is_empty() {
         let scanned = counted(plan.scanned_count, "dead letter");
-        let hint = hint.map(|hint| format!(". {}", hint.trim_end_matches('.'))).unwrap_or_default();
+        let hint = hint.map_or_default(|hint| format!(". {}", hint.trim_end_matches('.')));
         return Err(AdminError::Invalid(format!("nothing to replay: 0 of {scanned} in {queue} match{hint}")));
     }
     if is_dry_run {

@@ -55,7 +55,7 @@ impl Reports<'_> {
         let is_summary = query.get("summary").is_some();
         let mut all = Events { events: self.node.host().events().unwrap_or_default(), missing: Vec::new() };
         if !is_own {
-            let named = about.map(|name| format!("&about={}", encode(name))).unwrap_or_default();
+            let named = about.map_or_default(|name| format!("&about={}", encode(name)));
             let named = if is_summary { named + "&summary=1" } else { named };
             let narrowed = if view.is_none() { format!("{named}&limit={EVENTS_MAX}") } else { named };
             match self.query_nodes(|client, deadline| events_by_query(client, &narrowed, deadline)) {

@@ -101,7 +101,7 @@ fn write(
     let mut check = WriteCheck::new(&producer, registry, WriteTool::Console, partitioner, deadline);
     let (mut warnings, mut source) = (Vec::new(), PartitionSource::User);
     let encoded = encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value));
-    let destination = original.as_ref().map(|_| format!(" in {topic}")).unwrap_or_default();
+    let destination = original.as_ref().map_or_default(|_| format!(" in {topic}"));
     // The user has described the topic or read the original, and so may see its subjects, also in an external registry.
     if let Some(Original { topic, partition, offset, keep }) = original {
         let stored =
@@ -149,7 +149,7 @@ fn write(
         .sent()
         .first()
         .map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
-    let warning = warning.map(|warning| format!(" Warning: {warning}.")).unwrap_or_default();
+    let warning = warning.map_or_default(|warning| format!(" Warning: {warning}."));
     let done = format!("Wrote the record to {}{destination}.{warning}", position.unwrap_or_default());
     let written = producer.sent().iter().map(|sent| {
         (

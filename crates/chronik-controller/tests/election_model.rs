@@ -60,7 +60,7 @@ fn contains(log: Log, part: Log) -> bool {
 }
 
 fn first(log: Log) -> Log {
-    log & log.wrapping_neg()
+    log.isolate_lowest_one()
 }
 
 fn last(log: Log) -> Log {

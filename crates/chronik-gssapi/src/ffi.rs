@@ -197,15 +197,19 @@ macro_rules! owner {
 
 owner!(
     /// A principal or a service.
-    Name, gss_release_name
+    Name,
+    gss_release_name
 );
 owner!(
     /// Keys or tickets.
-    Credentials, gss_release_cred
+    Credentials,
+    gss_release_cred
 );
 owner!(
     /// The state of one exchange.
-    Context, gss_delete_sec_context, null_mut()
+    Context,
+    gss_delete_sec_context,
+    null_mut()
 );
 
 impl Name {

@@ -109,7 +109,7 @@ impl<'a> Report<'a> {
     ) {
         let last = self.violations.last().filter(|it| !it.records.is_empty());
         if last.map(|it| (it.assertion, it.at_ms, it.partition)) != Some((assertion, at_ms, self.partition)) {
-            let at = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
+            let at = offset.map_or_default(|offset| format!(" at offset {offset}"));
             self.add(assertion, at_ms, format_args!("{value}{at} {problem}"));
         }
         if let Some(last) = self.violations.last_mut() {

@@ -130,7 +130,7 @@ impl NodeStatus {
             "place={}\nprocess={}\nregistration={}\nincarnations={}\nmembers={}\nleader={}\nonly-voter={}\nmembership={}\nlisted={}\n",
             self.node_address,
             self.process_id,
-            self.registration.map(|epoch| epoch.get().to_string()).unwrap_or_default(),
+            self.registration.map_or_default(|epoch| epoch.get().to_string()),
             incarnations.join(","),
             self.member_count,
             self.has_leader,

@@ -91,7 +91,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path, node: NodeId) -> Result<(State, 
             read_snapshot(disk, &path, &mut state)?;
         }
     }
-    let incarnation = state.brokers.get(&node.get()).map(|it| it.incarnation.to_string()).unwrap_or_default();
+    let incarnation = state.brokers.get(&node.get()).map_or_default(|it| it.incarnation.to_string());
     Ok((state, Position { end_offset: next, incarnation, fingerprint }))
 }
 

@@ -35,7 +35,7 @@ impl ActiveFiles {
     /// Keeps a file open if a slot is free.
     pub(crate) fn keep(&self, file: &Arc<dyn DiskFile>) -> Option<ActiveFile> {
         let take = |count: usize| (count < self.capacity).then_some(count + 1);
-        self.open_count.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
+        self.open_count.try_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
         Some(ActiveFile { file: Arc::clone(file), open_count: Arc::clone(&self.open_count) })
     }
 }

@@ -123,7 +123,7 @@ impl PendingBatch {
 pub const UNKNOWN_OFFSET: Offset = Offset(-1);
 
 /// One result for each batch of an append, which usually has only one.
-pub type AppendResults = SmallVec<[Result<Appended, AppendError>; 1]>;
+pub type AppendResults = SmallVec<Result<Appended, AppendError>, 1>;
 
 /// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

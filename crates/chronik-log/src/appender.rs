@@ -41,9 +41,9 @@ const FIRST_BATCHES_MS_MAX: u64 = 10_000;
 /// Batches that have their offsets and are waiting to be written.
 #[derive(Default)]
 struct Group {
-    batches: SmallVec<[GroupBatch; 1]>,
+    batches: SmallVec<GroupBatch, 1>,
     bytes: u64,
-    undo: SmallVec<[Undo; 1]>,
+    undo: SmallVec<Undo, 1>,
     /// The producer ids of the transactional batches.
     transactional: Vec<i64>,
     /// The transactions that they end.
@@ -681,7 +681,7 @@ impl<'a> Appending<'a> {
         let segment = self.log.view.lock().segments.last().map(|s| (s.base_offset, s.size_bytes));
         let Some((base_offset, position)) = segment else { return Err(LogError::Closed) };
         let file = self.log.active_file(self.writer, base_offset)?;
-        let mut slices: SmallVec<[IoSlice<'_>; 8]> =
+        let mut slices: SmallVec<IoSlice<'_>, 8> =
             group.batches.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
         let written = file.write_all_vectored_at(&mut slices, position);
         let Err(source) = written else {

@@ -259,9 +259,9 @@ fn read_segment(reader: &mut ByteReader<'_>) -> Option<Segment> {
     segment.bytes_since_index = reader.read_u64()?;
     let (offset_count, time_count) = (reader.read_u32()?, reader.read_u32()?);
     let last = OffsetEntry { relative_offset: reader.read_u32()?, position: reader.read_u32()? };
-    segment.offset_index = Index::on_disk(offset_count, Some(last).filter(|_| offset_count > 0));
+    segment.offset_index = Index::on_disk(offset_count, (offset_count > 0).then_some(last));
     let last = TimeEntry { timestamp: reader.read_i64()?, relative_offset: reader.read_u32()? };
-    segment.time_index = Index::on_disk(time_count, Some(last).filter(|_| time_count > 0));
+    segment.time_index = Index::on_disk(time_count, (time_count > 0).then_some(last));
     Some(segment)
 }
 

@@ -156,7 +156,7 @@ impl FileCache {
             return Some(pinned);
         }
         let take = |count: usize| (count < self.capacity / 2).then_some(count + 1);
-        self.pinned_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        self.pinned_count.try_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         let pinned =
             Arc::new(PinnedFile { file: Arc::clone(file), pinned_count: Arc::clone(&self.pinned_count) });
         if let Some(shared) = &mut shared {

@@ -200,7 +200,8 @@ impl LogManager {
     /// Other logs can be created meanwhile. This one keeps its name until the call returns.
     pub fn delete(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
         let _removing = self.removing.lock();
-        let _creating = Some(self.creating.lock()).filter(|_| self.get(partition).is_none());
+        let creating = self.creating.lock();
+        let _creating = self.get(partition).is_none().then_some(creating);
         if let Some(failed) = self.failed.write().get_mut(partition).filter(|log| log.is_being_recovered()) {
             failed.mark_deleted();
             return Ok(true);

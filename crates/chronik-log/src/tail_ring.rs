@@ -47,7 +47,7 @@ impl MemoryBudget {
     /// Takes `bytes` from the budget. Returns false if too few are left.
     pub(crate) fn try_take(&self, bytes: u64) -> bool {
         self.used_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
                 used.checked_add(bytes).filter(|&sum| sum <= self.limit_bytes)
             })
             .is_ok()

@@ -86,7 +86,7 @@ impl Indexes {
                     add(&mut self.followers, (*leader, *follower), step);
                 }
             }
-            let unchanged = other.map(shared_isr).unwrap_or_default();
+            let unchanged = other.map_or_default(shared_isr);
             for node in shared_isr(state).iter().filter(|node| !unchanged.contains(node)) {
                 add(&mut self.shared_isrs, (*node, key.0), step);
             }

@@ -140,7 +140,7 @@ impl Requests {
         index: LogIndex,
         outcome: &BatchOutcome,
     ) {
-        let mut sessions = self.nodes.get(&id.node_id).map(|all| Vec::clone(all)).unwrap_or_default();
+        let mut sessions = self.nodes.get(&id.node_id).map_or_default(|all| Vec::clone(all));
         let known = sessions.iter().position(|one| one.incarnation == id.incarnation);
         let mut session = match known {
             Some(position) => Session::clone(&sessions.remove(position)),
@@ -174,7 +174,7 @@ impl Requests {
 
     /// Restores a session from [`Requests::sessions`]. Returns `false` if that exceeds the limits.
     pub(super) fn restore(&mut self, node_id: i32, session: Session) -> bool {
-        let mut sessions = self.nodes.get(&node_id).map(|all| Vec::clone(all)).unwrap_or_default();
+        let mut sessions = self.nodes.get(&node_id).map_or_default(|all| Vec::clone(all));
         let fits = sessions.len() < INCARNATIONS_REMEMBERED_MAX
             && session.outcomes.size() as u64 <= REQUESTS_OUTSTANDING_MAX;
         sessions.push(Arc::new(session));

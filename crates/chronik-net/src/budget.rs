@@ -108,7 +108,7 @@ impl Budget {
         let reserve = if bytes <= SMALL_FRAME_BYTES_MAX { self.capacity_bytes / RESERVE_DIVISOR } else { 0 };
         let limit = self.capacity_bytes.saturating_add(reserve);
         self.used_bytes
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |used| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |used| {
                 let after = used.saturating_add(bytes);
                 (used == 0 || after <= limit).then_some(after)
             })

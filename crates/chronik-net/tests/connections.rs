@@ -312,7 +312,7 @@ fn frames_larger_than_all_the_memory_make_progress() {
                 let mut client = Client::connect(address);
                 for n in 0..10 {
                     client.send(ECHO, n, &body);
-                    assert!(client.receive() == (n, body.clone()));
+                    assert_eq!(client.receive(), (n, body.clone()));
                 }
             })
         })
@@ -455,7 +455,7 @@ fn nodes_and_heartbeats_pass_if_client_requests_have_spent_their_budget() {
     let mut node = server.connect();
     for n in 0..2 {
         node.send(NODE, n, &fetch);
-        assert!(node.receive() == (n, fetch.clone()));
+        assert_eq!(node.receive(), (n, fetch.clone()));
     }
     assert_eq!(server.listener().waiting_count(), 1);
 }

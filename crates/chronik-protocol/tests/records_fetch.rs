@@ -265,30 +265,24 @@ fn response_as_generated(
         high_watermark: partition.high_watermark.get(),
         last_stable_offset: partition.last_stable_offset.get(),
         log_start_offset: if since(5) { partition.log_start_offset.get() } else { -1 },
-        diverging_epoch: partition
-            .diverging_epoch
-            .filter(|_| since(12))
-            .map(|diverging| generated_response::EpochEndOffset {
+        diverging_epoch: partition.diverging_epoch.filter(|_| since(12)).map_or_default(|diverging| {
+            generated_response::EpochEndOffset {
                 epoch: diverging.epoch.get(),
                 end_offset: diverging.end_offset.get(),
-            })
-            .unwrap_or_default(),
-        current_leader: partition
-            .current_leader
-            .filter(|_| since(12))
-            .map(|leader| generated_response::LeaderIdAndEpoch {
+            }
+        }),
+        current_leader: partition.current_leader.filter(|_| since(12)).map_or_default(|leader| {
+            generated_response::LeaderIdAndEpoch {
                 leader_id: leader.leader_id.get(),
                 leader_epoch: leader.leader_epoch.get(),
-            })
-            .unwrap_or_default(),
-        snapshot_id: partition
-            .snapshot_id
-            .filter(|_| since(12))
-            .map(|snapshot| generated_response::SnapshotId {
+            }
+        }),
+        snapshot_id: partition.snapshot_id.filter(|_| since(12)).map_or_default(|snapshot| {
+            generated_response::SnapshotId {
                 end_offset: snapshot.end_offset.get(),
                 epoch: snapshot.epoch.get(),
-            })
-            .unwrap_or_default(),
+            }
+        }),
         aborted_transactions: partition.aborted_transactions.as_ref().map(|transactions| {
             let transactions =
                 transactions.iter().map(|transaction| generated_response::AbortedTransaction {

@@ -340,14 +340,12 @@ fn response_as_generated(response: &ProduceResponse, version: i16) -> generated_
                 })
                 .collect(),
             error_message: partition.error_message.clone(),
-            current_leader: partition
-                .current_leader
-                .filter(|_| version >= 10)
-                .map(|leader| generated_response::LeaderIdAndEpoch {
+            current_leader: partition.current_leader.filter(|_| version >= 10).map_or_default(|leader| {
+                generated_response::LeaderIdAndEpoch {
                     leader_id: leader.leader_id.get(),
                     leader_epoch: leader.leader_epoch.get(),
-                })
-                .unwrap_or_default(),
+                }
+            }),
         };
         generated_response::TopicProduceResponse {
             name,

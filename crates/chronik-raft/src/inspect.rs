@@ -158,7 +158,7 @@ pub struct LogSummary {
 /// Reads the log of a stopped node. A torn tail is truncated, as it would be at startup.
 pub fn summarize_log(disk: Arc<dyn Disk>, dir: &Path, node: NodeId) -> Result<LogSummary, StoreError> {
     let (store, _image) = LogStore::open(disk, dir, node, &[])?;
-    let hard_state = store.initial_state().map(|state| state.hard_state).unwrap_or_default();
+    let hard_state = store.initial_state().map_or_default(|state| state.hard_state);
     let last_index = store.last_index();
     Ok(LogSummary {
         term: Term(hard_state.term),

@@ -46,6 +46,7 @@ mod release_1 {
 }
 
 #[test]
+#[expect(clippy::let_underscore_must_use, reason = "the closures only need to compile")]
 fn released_names_of_exposed_types_still_compile() {
     let _: fn(&MetadataImage, _, _, &CommandBatch) -> Result<Application, _> = MetadataImage::apply;
     let _: fn(&MetadataImage, RequestId) -> Known = MetadataImage::known_request;

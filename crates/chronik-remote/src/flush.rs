@@ -106,7 +106,7 @@ impl FlushResult {
 
 impl fmt::Display for FlushResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}|{}", self.id, self.checkpoint.map(CheckpointId::key).unwrap_or_default())?;
+        write!(f, "{}|{}", self.id, self.checkpoint.map_or_default(CheckpointId::key))?;
         self.causes.iter().try_for_each(|cause| write!(f, "|{}", cause.replace('|', " ")))
     }
 }

@@ -104,7 +104,7 @@ impl Health {
             format!(
                 "node {own} waits for a majority of the cluster's nodes; start or reconnect {}{}",
                 unconnected.join(" and "),
-                details.map(|text| format!(". {text}")).unwrap_or_default()
+                details.map_or_default(|text| format!(". {text}"))
             )
         } else if has_details {
             format!("node {own} is not ready: {}", field("message"))

@@ -22,7 +22,7 @@ impl Trace {
     pub fn record(&mut self, event: std::fmt::Arguments<'_>) {
         let Some(lines) = &mut self.lines else { return };
         let line = event.to_string();
-        for byte in line.bytes().chain([b'\n']) {
+        for byte in line.bytes().chain(*b"\n") {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(PRIME);
         }
         lines.push(line);

@@ -148,7 +148,7 @@ impl Limit {
         self.refused_count.fetch_add(1, Ordering::Relaxed);
         let reached = LimitReached { kind: self.kind, max: self.max() };
         let postpone = |next_ms| (next_ms <= now.0).then(|| now.plus_ms(LOG_INTERVAL_MS).0);
-        if self.next_log_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok() {
+        if self.next_log_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, postpone).is_ok() {
             log(reached);
         }
         reached

@@ -38,7 +38,7 @@ pub(super) fn plan(
     let mut deletions = Vec::new();
     for (name, user) in &declared.users {
         let (line, user) = (user.line, &user.value);
-        let current = existing.get(name).map(Vec::as_slice).unwrap_or_default();
+        let current = existing.get(name).map_or_default(Vec::as_slice);
         let comparable = current
             .iter()
             .map(|it| it.mechanism)

@@ -150,7 +150,7 @@ fn is_done<'a>(
         Some(ErrorCode::UnsupportedVersion) => Some("share groups are not enabled on this cluster"),
         Some(_) | None => message,
     };
-    let topic = topic.map(|topic| format!(" for {topic}")).unwrap_or_default();
+    let topic = topic.map_or_default(|topic| format!(" for {topic}"));
     Err(AdminError::rejected(format!("cannot {verb} the start offsets of {group}{topic}"), code, message))
 }
 

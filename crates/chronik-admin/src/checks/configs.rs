@@ -53,7 +53,7 @@ fn findings(settings: &BrokerSettings, is_chronik: bool) -> Vec<Finding> {
             Some(reason) => Finding::warning(CHECK, sentence(&reason)),
             None => Finding::note(CHECK, sentence(ignored_reason(name, value).filter(|_| is_chronik)?)),
         };
-        let option = node.map(|node| format!(" --node {node}")).unwrap_or_default();
+        let option = node.map_or_default(|node| format!(" --node {node}"));
         Some(finding.advise(format!("chronik config unset {}{option}", shell_quote(name))))
     });
     access_settings::check(settings).into_iter().chain(findings).take(FINDINGS_MAX).collect()

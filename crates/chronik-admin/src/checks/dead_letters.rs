@@ -107,7 +107,7 @@ impl Rules {
             client_software_name: "chronik".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let features = client.any(&request, deadline).map(|it| it.finalized_features).unwrap_or_default();
+        let features = client.any(&request, deadline).map_or_default(|it| it.finalized_features);
         Self {
             prefix: value(&configs, PREFIX).map(ToOwned::to_owned),
             creates_topics: value(&configs, AUTO_CREATE).map(is_true),

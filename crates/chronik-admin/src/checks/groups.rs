@@ -174,7 +174,7 @@ pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondSample) -> Ve
         };
         let cause = rebalances.last().and_then(|event| event.rebalance_reason());
         let command = if cause.is_none() { "group describe" } else { "events" };
-        let cause = cause.map(|cause| format!("; latest cause: {cause}")).unwrap_or_default();
+        let cause = cause.map_or_default(|cause| format!("; latest cause: {cause}"));
         let finding = Finding::warning(CHECK, format!("{id} {problem}{cause}"));
         Some(
             finding

@@ -121,5 +121,5 @@ fn finding(sentence: String, topics: &[&Arc<str>], setting: &str) -> Finding {
 }
 
 fn first(topics: &[&Arc<str>]) -> Subject {
-    Subject::Topic(topics.first().map(ToString::to_string).unwrap_or_default())
+    Subject::Topic(topics.first().map_or_default(ToString::to_string))
 }

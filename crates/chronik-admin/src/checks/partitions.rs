@@ -74,7 +74,7 @@ fn report_lost(snapshot: &Snapshot, lost: &[TopicPartition]) -> Option<Finding> 
         [] => return None,
         [one] => {
             let replica = snapshot.layout.partition(one).and_then(|partition| partition.in_sync.first());
-            let node = replica.map(|node| format!(" on node {node}")).unwrap_or_default();
+            let node = replica.map_or_default(|node| format!(" on node {node}"));
             let sentence = format!("{one} is offline: the log of its last in-sync replica is missing{node}");
             (sentence, format!("{} -p {}", shell_quote(&one.topic), one.partition))
         }
@@ -171,7 +171,7 @@ pub(super) fn check_under_replicated(snapshot: &Snapshot) -> Vec<Finding> {
 
 /// Returns the first partition's topic as the subject.
 fn first(partitions: &[TopicPartition]) -> Subject {
-    Subject::Topic(partitions.first().map(|id| id.topic.to_string()).unwrap_or_default())
+    Subject::Topic(partitions.first().map_or_default(|id| id.topic.to_string()))
 }
 
 fn partitions(snapshot: &Snapshot, is_found: impl Fn(&Arc<str>, &Partition) -> bool) -> Vec<TopicPartition> {

@@ -230,7 +230,7 @@ fn share(group: share_group_describe_response::DescribedGroup) -> (String, Descr
 fn streams(group: streams_group_describe_response_v1::DescribedGroup) -> (String, Description) {
     let failure = Description::of_error(group.error_code, group.error_message.as_deref());
     let description = failure.unwrap_or_else(|| {
-        let topology = group.topology.map(Topology::read).unwrap_or_default();
+        let topology = group.topology.map_or_default(Topology::read);
         let member = |member| Member::streams(member, &topology, group.assignment_epoch);
         Description::found(Group {
             state: group.group_state,

@@ -235,7 +235,7 @@ impl GroupDetail {
     /// Returns the topics that a reset applies to by default. They exclude the repartition topics of a streams group,
     /// whose records would be processed twice.
     pub fn reset_topics(&self) -> BTreeSet<String> {
-        let internal = self.topology.as_ref().map(Topology::internal_topics).unwrap_or_default();
+        let internal = self.topology.as_ref().map_or_default(Topology::internal_topics);
         let topics: BTreeSet<_> = self.partitions.iter().map(|partition| &partition.topic).collect();
         topics.difference(&internal).map(ToString::to_string).collect()
     }

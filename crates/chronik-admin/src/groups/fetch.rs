@@ -276,8 +276,7 @@ impl Group {
         counts: &RecordCounts,
     ) -> Option<Count> {
         self.commits.as_ref()?;
-        let remaining =
-            self.next_offset(id, start).map(|next| counts.between(id, next, end)).unwrap_or_default();
+        let remaining = self.next_offset(id, start).map_or_default(|next| counts.between(id, next, end));
         if self.is_share() { share_lag(self.share_lags.get(id), remaining) } else { Some(remaining) }
     }
 

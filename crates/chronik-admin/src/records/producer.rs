@@ -261,7 +261,7 @@ impl Producer {
         const ALL: i16 = -1;
         let timeout = deadline.remaining().unwrap_or_default();
         let partitions =
-            self.layout.topics.get(&self.topic).map(|topic| topic.partitions.as_slice()).unwrap_or_default();
+            self.layout.topics.get(&self.topic).map_or_default(|topic| topic.partitions.as_slice());
         let mut requests: BTreeMap<i32, ProduceRequest> = BTreeMap::new();
         for (index, records) in round {
             let leader =

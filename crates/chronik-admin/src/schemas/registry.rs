@@ -54,7 +54,7 @@ impl Registry {
         body: Option<Map<String, Value>>,
         deadline: Deadline,
     ) -> Result<T> {
-        let body = body.map(|members| Value::Object(members).to_string()).unwrap_or_default();
+        let body = body.map_or_default(|members| Value::Object(members).to_string());
         let mut pauses = (0..RETRIES_MAX).map(|retry| RETRY_PAUSE * (1 << retry));
         let body = loop {
             let (status, response) = self.0.send(method, target, body.as_bytes(), deadline)?;
@@ -242,7 +242,7 @@ impl Registry {
         normalize: bool,
         deadline: Deadline,
     ) -> Result<Compatibility> {
-        let version = version.map(|version| format!("/{version}")).unwrap_or_default();
+        let version = version.map_or_default(|version| format!("/{version}"));
         let (subject, normalize) = (escape(subject), normalization(normalize));
         let target = format!("/compatibility/subjects/{subject}/versions{version}?verbose=true&{normalize}");
         self.call("POST", &target, Some(definition.to_request()), deadline)
@@ -256,7 +256,7 @@ impl Registry {
         permanent: bool,
         deadline: Deadline,
     ) -> Result<()> {
-        let version = version.map(|version| format!("/versions/{version}")).unwrap_or_default();
+        let version = version.map_or_default(|version| format!("/versions/{version}"));
         let target = format!("/subjects/{}{version}?permanent={permanent}", escape(subject));
         self.call::<IgnoredAny>("DELETE", &target, None, deadline).map(drop)
     }
@@ -339,7 +339,7 @@ impl Registry {
 }
 
 fn segment(subject: Option<&str>) -> String {
-    subject.map(|subject| format!("/{}", escape(subject))).unwrap_or_default()
+    subject.map_or_default(|subject| format!("/{}", escape(subject)))
 }
 
 fn hint(subject: &str) -> String {

@@ -33,7 +33,7 @@ impl Transport for Fake {
     ) -> Result<(u16, Bytes), RegistryError> {
         let line = format!("{method} {target}");
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
-        let mode = body["mode"].as_str().map(|mode| format!(" {mode}")).unwrap_or_default();
+        let mode = body["mode"].as_str().map_or_default(|mode| format!(" {mode}"));
         self.requests.lock().unwrap().push(format!("{line}{mode}"));
         let mut responses = self.responses.lock().unwrap();
         if let Some(number) = body["version"].as_i64() {

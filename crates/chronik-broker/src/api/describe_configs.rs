@@ -359,7 +359,7 @@ fn describe_all_brokers(
                 continue;
             };
             let mut described = broker.cluster.configs.describe(entry, &values);
-            described.value = Some(value.clone()).filter(|_| !entry.is_sensitive);
+            described.value = (!entry.is_sensitive).then_some(value.clone());
             described.source = source;
             described.synonyms.retain(|synonym| synonym.source == source);
             results.push(DescribeConfigsResourceResult {
@@ -375,7 +375,7 @@ fn describe_all_brokers(
 }
 
 fn describe_loggers(broker: &Broker, wanted: &dyn Fn(&str) -> bool) -> Vec<DescribeConfigsResourceResult> {
-    let levels = broker.cluster.configs.loggers().map(Loggers::levels).unwrap_or_default();
+    let levels = broker.cluster.configs.loggers().map_or_default(Loggers::levels);
     let shown = levels.into_iter().filter(|(name, _)| wanted(name));
     shown
         .map(|(name, level)| DescribeConfigsResourceResult {

@@ -71,9 +71,9 @@ struct Accepted {
 /// The result of [`validate`].
 struct Validated {
     /// The batches to append.
-    accepted: SmallVec<[Accepted; 4]>,
+    accepted: SmallVec<Accepted, 4>,
     /// For each accepted batch, the positions of its topic and its partition in `topics`.
-    slots: SmallVec<[(usize, usize); 2]>,
+    slots: SmallVec<(usize, usize), 2>,
     /// The response: final for rejected batches, `REQUEST_TIMED_OUT` for accepted ones.
     topics: Vec<ProduceTopicResponse>,
 }

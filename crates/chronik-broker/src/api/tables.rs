@@ -179,14 +179,14 @@ impl<'a> Listing<'a> {
         let (last_error, last_error_ms) = status.last_error.unzip();
         let mut described = DescribedTable {
             table_id: id,
-            topic: table.name().map(ToString::to_string).unwrap_or_default(),
-            topic_id: table.topic.map(|topic| topic.id).unwrap_or_default(),
+            topic: table.name().map_or_default(ToString::to_string),
+            topic_id: table.topic.map_or_default(|topic| topic.id),
             writer_id: leader.map_or(-1, NodeId::get),
             is_live,
             state: status.state.name().to_owned(),
             last_error,
             last_error_ms: last_error_ms.unwrap_or(-1),
-            location: broker.tables.place(id).map(|place| place.location).unwrap_or_default(),
+            location: broker.tables.place(id).map_or_default(|place| place.location),
             commit_interval_ms: config.map_or(0, |config| long(config.commit_interval_ms)),
             lag_offsets: long(status.lag_offsets),
             lag_ms: long(status.lag_ms),

@@ -90,9 +90,8 @@ impl Login<'_> {
                 tracing::debug!(target: "audit", "Failed login to the console as {user:?} from {address}: {cause}");
             }
             (LoginOutcome::Failed { user, cause }, _) => {
-                let claimed = user
-                    .map(|user| format!(" as '{}'", sanitize(user, CLAIMED_CHARS_MAX)))
-                    .unwrap_or_default();
+                let claimed =
+                    user.map_or_default(|user| format!(" as '{}'", sanitize(user, CLAIMED_CHARS_MAX)));
                 let how = if protocol == Self::OPEN_ID { "single sign-on" } else { protocol };
                 lines.warn(
                     now,

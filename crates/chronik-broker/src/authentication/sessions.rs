@@ -61,7 +61,7 @@ impl Authenticator {
 
     /// The clients' connections, except the caller's. A console's connections serve its sessions, and end with them.
     fn client_connections(&self, caller: ConnectionId) -> Vec<Arc<Connection>> {
-        let mut all = self.session_source.get().map(|source| source.connections()).unwrap_or_default();
+        let mut all = self.session_source.get().map_or_default(|source| source.connections());
         all.retain(|it| {
             it.id != caller && it.access.node.is_none() && it.access.console_user_address.is_none()
         });
@@ -96,7 +96,7 @@ impl Authenticator {
         user: &str,
         now: TimestampMs,
     ) -> Vec<ConsoleSession> {
-        self.session_source.get().map(|source| source.console_sessions(image, user, now)).unwrap_or_default()
+        self.session_source.get().map_or_default(|source| source.console_sessions(image, user, now))
     }
 
     /// Whether a user has a password, in the metadata or in this node's configuration.

@@ -36,7 +36,7 @@ impl Writes {
         if let Some(first_offset) = committed_at {
             self.committed.insert(write, first_offset);
         }
-        let rest = self.undecided.first().map(|first| self.committed.split_off(first)).unwrap_or_default();
+        let rest = self.undecided.first().map_or_default(|first| self.committed.split_off(first));
         std::mem::replace(&mut self.committed, rest)
     }
 

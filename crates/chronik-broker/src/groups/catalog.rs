@@ -50,10 +50,10 @@ impl Catalog for ImageCatalog {
     }
 
     fn overrides(&self, group_type: GroupType, group_id: &str) -> GroupOverrides {
-        self.image().map(|image| group_overrides(&image, group_type, group_id)).unwrap_or_default()
+        self.image().map_or_default(|image| group_overrides(&image, group_type, group_id))
     }
 
     fn streams_overrides(&self, group_id: &str) -> StreamsOverrides {
-        self.image().map(|image| streams_overrides(&image, group_id)).unwrap_or_default()
+        self.image().map_or_default(|image| streams_overrides(&image, group_id))
     }
 }

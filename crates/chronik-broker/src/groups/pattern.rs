@@ -326,7 +326,7 @@ impl<'a> Translator<'a> {
         } else {
             // Greediness cannot change whether the whole name matches.
             self.skip("?");
-            let max = max.map(|max| max.to_string()).unwrap_or_default();
+            let max = max.map_or_default(|max| max.to_string());
             self.push_operand(&format!("{{{min},{max}}}"));
             return Ok(());
         };

@@ -251,7 +251,7 @@ impl Source {
         let missing = response.as_ref().err().unwrap_or(&LinkError::Omitted);
         let mut results: BTreeMap<_, _> =
             partitions.into_iter().map(|(it, _)| (it, Err(missing.clone()))).collect();
-        for topic in response.map(|response| response.topics).unwrap_or_default() {
+        for topic in response.map_or_default(|response| response.topics) {
             let name: Arc<str> = topic.name.into();
             for found in topic.partitions {
                 if let Some(slot) = results.get_mut(&(Arc::clone(&name), found.partition_index)) {

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use crate::sync::{IoMutex, Mutex};
 
 /// The jobs that are written together, usually just one.
-pub(super) type Jobs<J> = SmallVec<[J; 1]>;
+pub(super) type Jobs<J> = SmallVec<J, 1>;
 
 /// The partition of a queue.
 pub(super) trait Host {

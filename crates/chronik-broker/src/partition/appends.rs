@@ -383,7 +383,7 @@ impl Partition {
         let may_acknowledge = waiting.iter().any(is_immediate)
             && decide_write(role, terms, || self.lease(now.monotonic))
                 == Verdict::Write(Confirmation::Appended);
-        let (mut ready, mut timeouts) = (SmallVec::<[_; 1]>::new(), Vec::new());
+        let (mut ready, mut timeouts) = (SmallVec::<_, 1>::new(), Vec::new());
         let deferred = {
             let mut replicas = self.replicas.lock();
             let leads = replicas.leads_in(epoch);

@@ -149,7 +149,7 @@ impl Partition {
     fn with_leader(self: &Arc<Self>, now: Now, event: impl FnOnce(&mut Leader) -> Effects) {
         let deferred = {
             let mut replicas = self.replicas.lock();
-            let effects = replicas.leader().map(event).unwrap_or_default();
+            let effects = replicas.leader().map_or_default(event);
             self.follow_up(&mut replicas, effects)
         };
         self.run(now, deferred);

@@ -85,7 +85,7 @@ struct State {
     /// Whether a fetch must read the changed partitions before it waits.
     must_read: bool,
     /// The parked fetches by id. There are several only if the client pipelines them.
-    watchers: SmallVec<[(u64, Arc<dyn Watcher>); 1]>,
+    watchers: SmallVec<(u64, Arc<dyn Watcher>), 1>,
 }
 
 impl Subscriber {
@@ -161,7 +161,7 @@ impl Subscribers {
     /// Records a change, and wakes the parked fetches that now have enough data. `has_readers` says whether consumers
     /// fetch from a follower.
     pub(super) fn notify(&self, now: Now, change: Change, has_readers: impl Fn(NodeId) -> bool) {
-        let mut ready = SmallVec::<[Arc<dyn Watcher>; 4]>::new();
+        let mut ready = SmallVec::<Arc<dyn Watcher>, 4>::new();
         self.0.lock().retain(|(_, slot), subscriber| {
             let mut state = subscriber.state.lock();
             let Some(bytes) = change.readable_bytes(state.reader, &has_readers) else { return true };
@@ -190,7 +190,7 @@ impl Subscribers {
     }
 
     /// Returns each subscribed follower with the time of its last request.
-    pub(super) fn follower_fetches(&self) -> SmallVec<[(NodeId, MonotonicMs); 4]> {
+    pub(super) fn follower_fetches(&self) -> SmallVec<(NodeId, MonotonicMs), 4> {
         self.0.lock().values().filter_map(|subscriber| subscriber.follower_fetch()).collect()
     }
 }

@@ -85,8 +85,7 @@ impl<T, const N: usize> Queues<T, N> {
         let mut queues = self.0.lock();
         queues
             .get_mut(&to)
-            .map(|queue| queue.waiting.extract_if(.., |item| matches(item)).collect())
-            .unwrap_or_default()
+            .map_or_default(|queue| queue.waiting.extract_if(.., |item| matches(item)).collect())
     }
 
     fn len(&self, to: NodeId) -> usize {

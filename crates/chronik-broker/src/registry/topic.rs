@@ -117,7 +117,7 @@ impl<'a> Located<'a> {
             });
         let recoveries = self.partition().map_or(0, |partition| partition.recovery_count);
         Losses {
-            log_id: self.topic.map(|topic| format!("{}/{generation}", topic.id)).unwrap_or_default(),
+            log_id: self.topic.map_or_default(|topic| format!("{}/{generation}", topic.id)),
             count: generation - 1 + u64::from(lacks_source_records) + u64::from(recoveries),
             copy_position: copy_position(self.image),
         }

@@ -65,7 +65,7 @@ impl BufferPool {
         {
             state.allocation_count += u64::from(spare.is_none());
         }
-        let mut buffer = spare.map(|spare| spare.buffer).unwrap_or_default();
+        let mut buffer = spare.map_or_default(|spare| spare.buffer);
         buffer.shrink_to(capacity);
         buffer.reserve_exact(capacity);
         state.lent_bytes += size_bytes;

@@ -100,7 +100,7 @@ impl Remote {
         done: impl FnOnce(Found) + Send + 'static,
     ) {
         let admit = |count| (count < LOOKUPS_MAX).then_some(count + 1);
-        if self.lookup_count.fetch_update(Ordering::AcqRel, Ordering::Acquire, admit).is_err() {
+        if self.lookup_count.try_update(Ordering::AcqRel, Ordering::Acquire, admit).is_err() {
             return done(Err(ErrorCode::RequestTimedOut));
         }
         let (remote, epoch) = (Arc::clone(self), partition.leader_epoch());

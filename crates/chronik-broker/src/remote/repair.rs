@@ -162,8 +162,7 @@ impl Remote {
         may_skip: bool,
     ) -> Result<Option<Damage>, Failure> {
         let (key, log, store) = (partition.key(), partition.log(), &self.access()?.store);
-        let example =
-            audit.lost.first().map(|lost| object_key(head.storage_key(key), &lost.name)).unwrap_or_default();
+        let example = audit.lost.first().map_or_default(|lost| object_key(head.storage_key(key), &lost.name));
         let repaired = format!(
             "Repaired the uploaded records of {}: {} objects were missing or corrupt, such as {example}; check the \
              bucket's lifecycle rules, and who may delete from it",

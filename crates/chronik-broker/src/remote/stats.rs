@@ -205,7 +205,7 @@ impl Remote {
             error_counts: self.counters.errors.each_ref().map(read),
             uploaded_bytes: read(&self.counters.uploaded_bytes),
             downloaded_bytes: read(&self.counters.downloaded_bytes),
-            reader: self.access.as_ref().map(|access| access.reader.stats()).unwrap_or_default(),
+            reader: self.access.as_ref().map_or_default(|access| access.reader.stats()),
             last_failure,
             hold: image.remote_state().and_then(|_| self.proof.hold()),
             ..RemoteStats::default()

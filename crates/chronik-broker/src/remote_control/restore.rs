@@ -167,12 +167,7 @@ impl RemoteControl {
             location: store.location().to_owned(),
             generation,
             restore: Some(source.ids()),
-            kept_topics: source
-                .newest
-                .image
-                .remote_state()
-                .map(|old| old.kept_topics.clone())
-                .unwrap_or_default(),
+            kept_topics: source.newest.image.remote_state().map_or_default(|old| old.kept_topics.clone()),
             ..RemoteState::default()
         };
         let image = self.image();

@@ -90,7 +90,7 @@ pub(super) fn encode(
     timestamp: i64,
 ) -> Result<Bytes, FrameError> {
     let topic = |of_topic: &[TopicPartition]| ListOffsetsTopic {
-        name: of_topic.first().map(|first| first.topic.to_string()).unwrap_or_default(),
+        name: of_topic.first().map_or_default(|first| first.topic.to_string()),
         partitions: of_topic
             .iter()
             .map(|partition| ListOffsetsPartition {

@@ -132,13 +132,13 @@ impl ReplicaFetchers {
         let mut queues = self.compacted_offset_queries.0.lock();
         let mut queries = queues.remove(&node).filter(|queries| !queries.is_empty())?;
         let first_later = queries.keys().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
-        queues.insert(node, first_later.map(|first| queries.split_off(&first)).unwrap_or_default());
+        queues.insert(node, first_later.map_or_default(|first| queries.split_off(&first)));
         Some(queries)
     }
 }
 
 fn complete(mut queries: Queue, response: Option<ListOffsetsResponse>) {
-    for topic in response.map(|response| response.topics).unwrap_or_default() {
+    for topic in response.map_or_default(|response| response.topics) {
         let name: Arc<str> = topic.name.as_str().into();
         for partition in topic.partitions {
             if let Some(query) =

@@ -136,7 +136,7 @@ impl Windows {
     fn resize(&self, growth: &mut Growth, wanted: u64) {
         let Some(free_bytes) = self.free_bytes.as_ref().filter(|_| wanted != growth.bytes) else { return };
         let take = |free: u64| Some((free + growth.bytes).saturating_sub(wanted));
-        let (Ok(free) | Err(free)) = free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let (Ok(free) | Err(free)) = free_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         growth.bytes = wanted.min(free + growth.bytes);
     }
 }

@@ -56,7 +56,7 @@ impl RecordMemory {
         let limit = if is_small { self.limit_bytes } else { self.limit_bytes / 2 };
         let bytes = record_bytes + batches.len() as u64 * ENTRY_BYTES;
         let take = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= limit);
-        self.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        self.used_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         Some(RecordLease { memory: Arc::clone(self), bytes })
     }
 }

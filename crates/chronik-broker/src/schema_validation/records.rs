@@ -42,7 +42,7 @@ pub(super) struct IdCheck<'a> {
     rules: &'a SchemaRules,
     state: &'a State,
     /// The accepted ids of keys and of values, sorted.
-    ids: [SmallVec<[SchemaId; 4]>; 2],
+    ids: [SmallVec<SchemaId, 4>; 2],
     /// The keys and values that the log need not show: those that start with the last accepted id.
     skipped: [Accepted; 2],
     is_accepted: bool,

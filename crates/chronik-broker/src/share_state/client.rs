@@ -144,7 +144,7 @@ impl ShareStates {
                 // The broker is probably down, and its coordinators are moving. Each request would wait for its timeout.
                 states.fail_queued(to, |_| true);
             }
-            let mut results = response.map(M::results).unwrap_or_default().into_iter();
+            let mut results = response.map_or_default(M::results).into_iter();
             for call in calls {
                 // Chronik responds in the order of the request.
                 let result =

@@ -107,7 +107,7 @@ impl Host for NodeHost {
 
     fn head(&self, partition: i32) -> Arc<RemoteHead> {
         let key = |(topic_id, _)| PartitionKey { topic_id, index: PartitionIndex(partition) };
-        self.tenure.topic.map(|topic| self.remote.head(key(topic))).unwrap_or_default()
+        self.tenure.topic.map_or_default(|topic| self.remote.head(key(topic)))
     }
 
     fn temporary_file(&self, size_bytes: u64) -> io::Result<Arc<dyn DiskFile>> {

@@ -128,7 +128,7 @@ pub(super) fn commit_request(
     OffsetCommitRequest {
         group_id: group.to_owned(),
         generation_id_or_member_epoch: member.map_or(-1, |joined| joined.generation_id),
-        member_id: member.map(|joined| joined.member_id.clone()).unwrap_or_default(),
+        member_id: member.map_or_default(|joined| joined.member_id.clone()),
         topics: vec![OffsetCommitRequestTopic {
             name: topic.to_owned(),
             partitions: vec![OffsetCommitRequestPartition {

@@ -314,7 +314,7 @@ fn request_of(pending: &mut [PendingMarker]) -> WriteTxnMarkersRequest {
         let Some(PendingMarker { end, .. }) = of_end.first() else { continue };
         let topics =
             of_end.chunk_by(|one, other| one.topic == other.topic).map(|of_topic| WritableTxnMarkerTopic {
-                name: of_topic.first().map(|marker| marker.topic.to_string()).unwrap_or_default(),
+                name: of_topic.first().map_or_default(|marker| marker.topic.to_string()),
                 partition_indexes: of_topic.iter().map(|marker| marker.partition).collect(),
                 leader_epochs: of_topic.iter().map(|marker| marker.leader_epoch.get()).collect(),
             });

@@ -126,7 +126,7 @@ impl Verifier {
         let on_response = move |now, response: Option<AddPartitionsToTxnResponse>| {
             verifier.queues.release(to, at);
             verifier.send_next(to);
-            let results = response.map(|response| response.results_by_transaction).unwrap_or_default();
+            let results = response.map_or_default(|response| response.results_by_transaction);
             for QueuedRequest { verification, done } in batch {
                 let result =
                     results.iter().find(|result| *result.transactional_id == *verification.transactional_id);

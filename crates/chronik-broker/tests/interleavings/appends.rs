@@ -111,7 +111,7 @@ impl Partition {
         let appending = self.queue.appending.lock();
         let phase = if thread_rng().gen_ratio(1, 2) { Phase::Idle } else { LEADING };
         self.change(|role| RoleView { epoch: LeaderEpoch(1), phase, ..role });
-        let held = Some(appending).filter(|_| bug == Some(Bug::DrainBeforeUnlock));
+        let held = (bug == Some(Bug::DrainBeforeUnlock)).then_some(appending);
         self.queue.drain(self);
         drop(held);
     }

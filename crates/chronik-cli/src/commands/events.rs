@@ -112,7 +112,7 @@ fn print(session: &mut Session, events: &[Event], has_header: bool) -> Result<()
         let sign = if event.is_warning { "! " } else { "" };
         let text = Event { about: None, ..event.clone() };
         let about = event.about.as_ref().filter(|about| !text.mentions(about));
-        let about = about.map(|about| format!("{about}: ")).unwrap_or_default();
+        let about = about.map_or_default(|about| format!("{about}: "));
         let time = event.time.replace('T', " ").replace('Z', "");
         table.row([time, event.node.to_string(), format!("{sign}{about}{}", event.text)]);
     }

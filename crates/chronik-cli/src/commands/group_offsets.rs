@@ -134,9 +134,7 @@ impl Scope {
             .retain(|id, _| self.topics.is_empty() || self.topics.iter().any(|topic| is_selected(id, topic)));
         let missing = self.topics.iter().find(|topic| !commits.keys().any(|id| is_selected(id, topic)));
         if commits.is_empty() || missing.is_some() {
-            let scope = missing
-                .map(|topic| format!(" in the selected partitions of {}", topic.0))
-                .unwrap_or_default();
+            let scope = missing.map_or_default(|topic| format!(" in the selected partitions of {}", topic.0));
             return Err(CliError::Rejected(AdminError::Invalid(format!(
                 "group {group} has no committed offsets{scope}; run 'chronik group list' to see all groups and topics"
             ))));

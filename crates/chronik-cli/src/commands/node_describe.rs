@@ -70,8 +70,8 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
         })?;
         return Ok(Exit::Success);
     }
-    let address = node.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
-    let rack = rack.map(|rack| format!(" in rack {rack}")).unwrap_or_default();
+    let address = node.address.as_ref().map_or_default(|address| format!(" at {address}"));
+    let rack = rack.map_or_default(|rack| format!(" in rack {rack}"));
     let disk = node.log_bytes.zip(node.disk_free_bytes);
     let disk = disk
         .map(|(logs, free)| format!(" Its logs use {}; {} of disk space is free.", bytes(logs), bytes(free)));

@@ -133,7 +133,7 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
 fn progress(node: i32, first_count: usize, count: usize, elapsed_ms: u64) -> String {
     let moved = first_count.saturating_sub(count) as u64;
     let left_ms = elapsed_ms.saturating_mul(count as u64).checked_div(moved).filter(|ms| *ms > 0);
-    let left = left_ms.map(|ms| format!(", about {} s left", ms.div_ceil(1_000))).unwrap_or_default();
+    let left = left_ms.map_or_default(|ms| format!(", about {} s left", ms.div_ceil(1_000)));
     format!("node {node} still has {}{left}", counted(count, "replica"))
 }
 

@@ -162,7 +162,7 @@ fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, Cl
 
 fn current(session: &mut Session, entity: &QuotaEntity) -> Result<BTreeMap<String, f64>, CliError> {
     let found = session.execute(list_quotas)?.into_iter().find(|quota| quota.entity == *entity);
-    Ok(found.map(|quota| quota.values).unwrap_or_default())
+    Ok(found.map_or_default(|quota| quota.values))
 }
 
 fn plan<'a>(

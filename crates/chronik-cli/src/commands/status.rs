@@ -126,10 +126,10 @@ fn print(session: &mut Session, overview: &Overview, is_stop_check: bool) -> Res
                 format!(
                     "{}{}{}",
                     node.state.label(),
-                    low.map(|it| format!(", {}", it.standing)).unwrap_or_default(),
+                    low.map_or_default(|it| format!(", {}", it.standing)),
                     if node.is_controller_only { " (controller only)" } else { "" }
                 ),
-                dash(Some(node.leader_count).filter(|_| !is_offline)),
+                dash((!is_offline).then_some(node.leader_count)),
                 node.replica_count.to_string(),
                 dash(node.log_bytes.map(bytes)),
                 dash(free.map(|(free, total)| format!("{} %", free.saturating_mul(100) / total))),
@@ -162,7 +162,7 @@ fn remote_lines(remote: &RemoteStatus) -> Vec<String> {
     };
     let mut lines = vec![format!(
         "Remote storage{}: {} tiered, {} backup only; upload lag {}, {}; {checkpoint}",
-        bucket.location.as_ref().map(|location| format!(" {location}")).unwrap_or_default(),
+        bucket.location.as_ref().map_or_default(|location| format!(" {location}")),
         bytes(bucket.remote_bytes),
         bytes(bucket.backup_bytes),
         bytes(summary.upload_lag_bytes),

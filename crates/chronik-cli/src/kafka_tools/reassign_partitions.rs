@@ -111,7 +111,7 @@ const fn plural(count: usize) -> &'static str {
 
 impl Assignments {
     fn replicas(&self, id: &TopicPartition) -> &[i32] {
-        self.layout.partition(id).map(|partition| partition.replicas.as_slice()).unwrap_or_default()
+        self.layout.partition(id).map_or_default(|partition| partition.replicas.as_slice())
     }
 
     fn list(&self, call: &mut Call) {

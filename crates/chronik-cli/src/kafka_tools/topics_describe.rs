@@ -134,7 +134,7 @@ fn partitions(cluster: &Cluster, topic: &str) -> Result<Vec<Partition>, ToolErro
 /// Returns the reassignments in progress. As in Kafka, a user who may not list them sees none.
 fn reassignments(cluster: &Cluster) -> BTreeMap<(String, i32), OngoingPartitionReassignment> {
     let request = ListPartitionReassignmentsRequest { timeout_ms: cluster.timeout_ms(), topics: None };
-    let topics = cluster.client.any(&request, cluster.deadline()).map(|it| it.topics).unwrap_or_default();
+    let topics = cluster.client.any(&request, cluster.deadline()).map_or_default(|it| it.topics);
     let partitions = topics.into_iter().flat_map(|topic| {
         topic
             .partitions

@@ -34,7 +34,7 @@ impl std::str::FromStr for Pattern {
                         parts.push(Part::Field(letter));
                     }
                     other => {
-                        let other = other.map(String::from).unwrap_or_default();
+                        let other = other.map_or_default(String::from);
                         return Err(format!(
                             "unknown field %{other}; use %t topic, %p partition, %o offset, %k key, %K key \
                              length, %s value, %S value length, %R value length as 4 bytes, %T time in ms, %h \
@@ -57,7 +57,7 @@ impl std::str::FromStr for Pattern {
                     other => {
                         return Err(format!(
                             "unknown escape \\{}; use \\n, \\r, \\t, \\e, \\xNN or \\\\",
-                            other.map(String::from).unwrap_or_default()
+                            other.map_or_default(String::from)
                         ));
                     }
                 },

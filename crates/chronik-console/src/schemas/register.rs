@@ -88,7 +88,7 @@ impl Form {
         }
         let (registered, is_new) = candidate.register(registry, deadline).map_err(failed)?;
         let verb = if is_new { "Registered" } else { "Already registered" };
-        let version = registered.version.map(|version| format!(", version {version}")).unwrap_or_default();
+        let version = registered.version.map_or_default(|version| format!(", version {version}"));
         let warnings: Vec<String> =
             registered.warnings.iter().map(|warning| format!(" Warning: {warning}")).collect();
         let done = format!("{verb}: subject {subject}{version}, id {}.{}", registered.id, warnings.concat());

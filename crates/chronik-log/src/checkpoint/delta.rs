@@ -203,7 +203,7 @@ fn apply(partitions: &mut BTreeMap<TopicPartition, PartitionCheckpoint>, entry: 
         Entry::Changed { flags, kept_count, removed, mut rest } => {
             let earlier = partitions.remove(&rest.partition);
             let (mut segments, producers) =
-                earlier.map(|earlier| (earlier.segments, earlier.producers)).unwrap_or_default();
+                earlier.map_or_default(|earlier| (earlier.segments, earlier.producers));
             segments.truncate(kept_count);
             segments.append(&mut rest.segments);
             if flags & KEEPS_OTHER_PRODUCERS != 0 {

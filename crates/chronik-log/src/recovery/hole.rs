@@ -213,7 +213,7 @@ impl Recovery<'_> {
         let is_explained = !self.prior.rebooted && !self.deleted.is_empty();
         let is_recorded =
             self.prior.last_writer == LastWriter::Chronik || self.prior.kafka_log_start.is_some();
-        let start = Some(self.known_start()).filter(|_| is_recorded && !is_explained)?;
+        let start = (is_recorded && !is_explained).then_some(self.known_start())?;
         (start < segments.first()?.base_offset).then_some(start)
     }
 

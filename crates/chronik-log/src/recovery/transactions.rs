@@ -93,7 +93,11 @@ impl Recovery<'_> {
         let path = self.dir.file_path(&self.partition, base_offset, names::TXN_INDEX);
         let bytes = self.dir.disk.read_file(&path).map_err(|source| LogError::io("read", &path, source))?;
         let mut previous = None;
-        let entries = bytes.chunks_exact(AbortedTransaction::BYTES).map_while(AbortedTransaction::decode);
+        let entries = bytes
+            .as_chunks::<{ AbortedTransaction::BYTES }>()
+            .0
+            .iter()
+            .map_while(|it| AbortedTransaction::decode(it));
         let follows = |entry: &AbortedTransaction| {
             entry.is_plausible(base_offset)
                 && previous.replace(entry.marker_offset) < Some(entry.marker_offset)

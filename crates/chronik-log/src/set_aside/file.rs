@@ -58,8 +58,7 @@ impl SetAsideFile {
         let Self { topic_id, partition, offsets, leader_epoch, size_bytes, .. } = self;
         let (start, end) = (offsets.start.get(), offsets.end.get());
         let state = if self.is_pending { "pending" } else { "records" };
-        let evidence =
-            self.evidence.map(|it| format!("_{}_{}", it.committed_end, it.matched_in)).unwrap_or_default();
+        let evidence = self.evidence.map_or_default(|it| format!("_{}_{}", it.committed_end, it.matched_in));
         let prefix = Self::name_prefix(*topic_id, *partition);
         self.log_dir
             .join(format!("{prefix}{start:020}_{end:020}_{leader_epoch}_{size_bytes}{evidence}.{state}"))

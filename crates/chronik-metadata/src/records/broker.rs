@@ -169,7 +169,7 @@ impl Record for RegisterBroker {
             // A disk that has missed a registration may have missed records too.
             let is_current = !lacks_all && of_disk == Some(known_epoch.get());
             let synced = if is_current { std::mem::take(&mut draft.synced_topics) } else { BTreeSet::new() };
-            draft.handle_lost_records(id, Some(known_epoch).filter(|_| lacks_all), &synced)?;
+            draft.handle_lost_records(id, lacks_all.then_some(known_epoch), &synced)?;
             if let Some(epoch) = of_disk {
                 draft.handle_returned_disk(id, BrokerEpoch(epoch))?;
             }

@@ -159,8 +159,7 @@ impl Draft<'_> {
             return Ok(false);
         };
         if !is_unclean || broker.fault(key) != Some(ReplicaFault::Lost) {
-            let topic =
-                self.base.topic_by_id(key.topic_id).map(|topic| topic.name.to_string()).unwrap_or_default();
+            let topic = self.base.topic_by_id(key.topic_id).map_or_default(|topic| topic.name.to_string());
             return Err(CommandError::IneligibleReplica { topic, partition: key.index, node });
         }
         let mut changed = BrokerImage::clone(broker);

@@ -233,7 +233,7 @@ impl Configs {
     /// Changes one config. Only a batch's first change copies the map, which for [`CONSOLE_STATE`] has megabytes.
     fn set(&mut self, resource: &ConfigResource, key: &str, value: Option<&String>) {
         let taken = self.by_resource.get_mut(resource).map(std::mem::take);
-        let mut configs = taken.map(Arc::unwrap_or_clone).unwrap_or_default();
+        let mut configs = taken.map_or_default(Arc::unwrap_or_clone);
         let old = match value {
             Some(value) => configs.insert(key.to_owned(), value.clone()),
             None => configs.remove(key),

@@ -159,7 +159,7 @@ impl Record for FinishDeletion {
         let deleted = DeletedTopic {
             topic_id: self.topic_id,
             name: topic.name.to_string(),
-            configs: configs.map(|configs| ConfigMap::clone(configs)).unwrap_or_default(),
+            configs: configs.map_or_default(|configs| ConfigMap::clone(configs)),
             replication_factor: replica_count.and_then(|count| i32::try_from(count).ok()).unwrap_or(1).max(1),
             partitions: partitions.collect(),
             mirror: image.mirror(&topic).map(|mirror| (**mirror).clone()),

@@ -81,7 +81,7 @@ fn is_quota(entity: &QuotaEntity, key: &str, value: f64) -> bool {
 
 impl Record for SetClientQuota {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
-        let entity = self.entity.as_ref().map(QuotaEntityMessage::entity).unwrap_or_default();
+        let entity = self.entity.as_ref().map_or_default(QuotaEntityMessage::entity);
         if !is_quota(&entity, &self.key, self.value.unwrap_or(1.0)) {
             return Err(CommandError::InvalidQuota { key: self.key.clone() });
         }
@@ -159,7 +159,7 @@ impl Section for Quotas {
     fn from_message(message: QuotasMessage) -> Result<Self, SnapshotError> {
         let mut by_entity = RedBlackTreeMapSync::default();
         for EntityQuotasMessage { entity, quotas } in message.quotas {
-            let entity = entity.as_ref().map(QuotaEntityMessage::entity).unwrap_or_default();
+            let entity = entity.as_ref().map_or_default(QuotaEntityMessage::entity);
             if quotas.is_empty() || !quotas.iter().all(|(key, value)| is_quota(&entity, key, *value)) {
                 return Err(inconsistent(format!("invalid quotas {quotas:?} for {entity:?}")));
             }

@@ -218,7 +218,7 @@ impl Draft<'_> {
     }
 
     fn head_of(&self, key: PartitionKey) -> RemoteHead {
-        self.next.remote_head(key).map(|head| RemoteHead::clone(head)).unwrap_or_default()
+        self.next.remote_head(key).map_or_default(|head| RemoteHead::clone(head))
     }
 
     fn put_head(&mut self, key: PartitionKey, head: RemoteHead) {

@@ -223,8 +223,7 @@ mod tests {
             let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let accepted = tokio::spawn(async move { accepting.accept(listener.accept().await?.0).await });
             let connected = connecting.connect(socket, "localhost").await;
-            [connected, accepted.await.unwrap()]
-                .map(|it| it.err().map(|error| error.to_string()).unwrap_or_default())
+            [connected, accepted.await.unwrap()].map(|it| it.err().map_or_default(|error| error.to_string()))
         })
     }
 

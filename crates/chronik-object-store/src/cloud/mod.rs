@@ -53,7 +53,7 @@ impl Cloud {
             Explainer::new(provider, bucket, endpoint.as_ref(), variables, profile_keys.as_deref(), warnings);
         let service =
             Service::new(provider, bucket, endpoint.as_ref(), variables, profile_keys, &explainer, caller)?;
-        let prefix = path.strip_prefix('/').map(|path| format!("{path}/")).unwrap_or_default();
+        let prefix = path.strip_prefix('/').map_or_default(|path| format!("{path}/"));
         Ok(Self { service, prefix, explainer, copies })
     }
 

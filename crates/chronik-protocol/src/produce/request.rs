@@ -52,7 +52,7 @@ struct Span {
 }
 
 /// The range of each partition's record data, in request order.
-type Spans = SmallVec<[Option<Span>; 4]>;
+type Spans = SmallVec<Option<Span>, 4>;
 
 /// The memory that each partition needs during parsing.
 const PARTITION_BYTES: usize = size_of::<ProducePartition>() + size_of::<Option<Span>>();

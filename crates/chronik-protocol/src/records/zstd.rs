@@ -173,7 +173,7 @@ mod tests {
         let text = [&ends[..], &vec![0; 1_000_000], &ends].concat();
         let frame = streamed(&text, WINDOW_LOG_MAX);
         assert!(frame.len() < 2 * ends.len() && header_with_fitting_window(&frame).is_some());
-        assert!(decompress(Compression::Zstd, &frame, usize::MAX) == Ok(text));
+        assert_eq!(decompress(Compression::Zstd, &frame, usize::MAX), Ok(text));
     }
 
     #[test]

@@ -119,7 +119,7 @@ impl RaftNode {
         self.liveness.heartbeat_to = leader;
         let applied_index = self.image.applied_index().get();
         let is_sent = self.send_frame(leader, Body::Heartbeat { broker_epoch, incarnation, applied_index });
-        self.liveness.last_heartbeat = Some(now).filter(|_| is_sent);
+        self.liveness.last_heartbeat = is_sent.then_some(now);
         is_sent
     }
 

@@ -105,7 +105,7 @@ impl World {
         let count = self.nodes.len();
         !self.is_changing()
             || self.nodes.iter().all(|node| {
-                let quorum = node.driver.as_ref().map(|driver| driver.node().quorum()).unwrap_or_default();
+                let quorum = node.driver.as_ref().map_or_default(|driver| driver.node().quorum());
                 quorum.voters.len() == wanted_voter_count(&vec![None; count], VOTERS_MAX)
                     && quorum.voters.len() + quorum.learners.len() == count
             })

@@ -122,8 +122,7 @@ impl Call<'_> {
         let mut update = self.config_update(name)?;
         self.require_writable(name)?;
         let mut batch = Batch::begin(self.environment)?;
-        let mut members =
-            self.state.own_config(name).map(|config| config.members.clone()).unwrap_or_default();
+        let mut members = self.state.own_config(name).map_or_default(|config| config.members.clone());
         members.extend(update.clone());
         members.retain(|_, value| !value.is_null());
         batch.put(Key::Config(name.clone()), record::config_value(name, &members));

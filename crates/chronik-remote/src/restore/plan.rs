@@ -184,7 +184,7 @@ fn restore_partition(
         }
         return;
     };
-    let mut head = source.head(topic, index).map(|head| RemoteHead::clone(head)).unwrap_or_default();
+    let mut head = source.head(topic, index).map_or_default(|head| RemoteHead::clone(head));
     // With a commit of the new generation, everything that the lost cluster has uploaded later becomes garbage.
     (head.generation, head.version) = (generation, newest.version.saturating_add(1));
     head.checkpointed_end_offset = head.contents.as_ref().map_or(0, |contents| contents.end_offset);

@@ -29,7 +29,7 @@ impl<'a> Request<'a> {
 
     /// The command that publishes the request.
     pub fn publish(self, node: NodeId, incarnation: u128) -> Command {
-        let time = self.time_ms.map(|time_ms| time_ms.to_string()).unwrap_or_default();
+        let time = self.time_ms.map_or_default(|time_ms| time_ms.to_string());
         let value = format!("{incarnation}|{time}|{}", self.location);
         SetConfig::new(&ConfigResource::Broker(node), CONFIG, Some(value)).into()
     }

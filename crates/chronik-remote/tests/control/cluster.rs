@@ -218,7 +218,7 @@ impl Cluster {
             |base: &RemoteContents| Manifest::decode("", &self.bucket.read(&object_key(key, &base.manifest)));
         let mut manifest = base.as_ref().map(read).transpose().unwrap().unwrap_or_default();
         manifest.remove_below(head.start_offset);
-        manifest.extended = base.as_ref().map(|base| base.manifest.clone()).unwrap_or_default();
+        manifest.extended = base.as_ref().map_or_default(|base| base.manifest.clone());
         let mut end_offset = head.end_offset();
         for _ in 0..object_count {
             let span = Span { base_offset: end_offset, end_offset: end_offset + RECORDS, ..Span::default() };

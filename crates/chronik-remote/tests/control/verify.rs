@@ -34,7 +34,7 @@ fn upload(cluster: &Cluster, key: PartitionKey, objects: Vec<Vec<Vec<u8>>>) -> V
     let read = |it: &RemoteContents| {
         Manifest::decode("", &cluster.bucket.read(&object_key(key, &it.manifest))).unwrap()
     };
-    let mut manifest = head.contents.as_ref().map(read).unwrap_or_default();
+    let mut manifest = head.contents.as_ref().map_or_default(read);
     let mut write = |name: &str, bytes: bytes::Bytes| {
         keys.push(object_key(key, name));
         cluster.bucket.write(&object_key(key, name), bytes);

@@ -99,7 +99,7 @@ impl<'a> Report<'a> {
     }
 
     fn field_title(&self, visit: usize, at: usize) -> String {
-        let name = self.field(visit, at).map(|field| excerpt(&field.name)).unwrap_or_default();
+        let name = self.field(visit, at).map_or_default(|field| excerpt(&field.name));
         format!("the field {name} of {}", excerpt(&self.types(visit).0.label()))
     }
 

@@ -109,7 +109,7 @@ impl Mistake<'_> {
         let (mut steps, mut field) = (Vec::new(), None);
         locate(document, self.0, &mut steps, &mut field);
         steps.reverse();
-        let field = field.map(|name| format!(" (field {})", excerpt(name))).unwrap_or_default();
+        let field = field.map_or_default(|name| format!(" (field {})", excerpt(name)));
         format!("at /{}{field}: {}", steps.join("/"), self.1)
     }
 }

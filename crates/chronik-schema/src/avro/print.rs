@@ -151,7 +151,7 @@ fn string(text: &str) -> Json {
 }
 
 fn full_bytes(name: &Name) -> impl Iterator<Item = u8> {
-    name.space.bytes().chain([b'.']).chain(name.simple.bytes())
+    name.space.bytes().chain(*b".").chain(name.simple.bytes())
 }
 
 /// The shortest spelling of a name within a namespace.

@@ -107,7 +107,7 @@ impl Patterns {
 
     fn reserve(&self, size_bytes: usize) -> Result<(), Unusable> {
         let add = |used: usize| used.checked_add(size_bytes).filter(|used| *used <= COMPILED_BYTES_MAX);
-        let reserved = self.compiled_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let reserved = self.compiled_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         reserved.map(drop).map_err(|_| Unusable::TooMany)
     }
 }

@@ -242,7 +242,7 @@ impl<'a> Comparer<'a> {
 }
 
 fn path(message: &MessageType, place: Option<&dyn ToString>) -> String {
-    let place = place.map(|place| format!("/{}", place.to_string())).unwrap_or_default();
+    let place = place.map_or_default(|place| format!("/{}", place.to_string()));
     format!("#/{}{place}", message.local_name().replace('.', "/"))
 }
 

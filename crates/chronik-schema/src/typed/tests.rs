@@ -98,8 +98,7 @@ fn result(typed: &Typed, decoded: &Decoded<'_>, record: &str) -> String {
         panic!("{decoded:?}")
     };
     assert_eq!((&*members.record, show(&values[1])), (record, "7".to_owned()));
-    let marked =
-        |mark: &str, text: Option<&String>| text.map(|text| mark.to_owned() + text).unwrap_or_default();
+    let marked = |mark: &str, text: Option<&String>| text.map_or_default(|text| mark.to_owned() + text);
     [
         show_shape(&members.all[0].shape),
         marked("=", members.all[0].default.as_ref().map(show).as_ref()),

@@ -153,8 +153,7 @@ impl Config {
             connections_per_ip_overrides: self
                 .max_connections_per_ip_overrides
                 .clone()
-                .map(|limits| limits.0)
-                .unwrap_or_default(),
+                .map_or_default(|limits| limits.0),
             node_request_bytes_max: memory.node_requests,
             response_bytes_max: memory.response_records + memory.response_metadata,
             file_chunk_bytes_max: memory.file_chunks,

@@ -48,7 +48,7 @@ impl Directory {
     /// Records that this release has created the data directory, and for which node if it has Kafka's quorum settings.
     pub fn mark_new(config: &Config) -> io::Result<()> {
         let path = config.data_dir.join(METADATA_DIR).join(CREATED_BY);
-        let node = config.quorum_settings().next().map(|_| node_line(config.node_id)).unwrap_or_default();
+        let node = config.quorum_settings().next().map_or_default(|_| node_line(config.node_id));
         RealDisk.replace_file(&path, format!("{}\n{node}", env!("CARGO_PKG_VERSION")).as_bytes())
     }
 

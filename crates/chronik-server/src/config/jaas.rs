@@ -102,7 +102,7 @@ impl Config {
     /// The PLAIN users that Kafka would accept on a listener, which may be a controller listener.
     pub fn jaas_plain_users(&self, listener: &str) -> Vec<(String, Secret)> {
         let context = self.jaas_context(listener, Mechanism::Plain.name()).ok().flatten();
-        context.map(|context| users_of(context.of_module(PLAIN_MODULE))).unwrap_or_default()
+        context.map_or_default(|context| users_of(context.of_module(PLAIN_MODULE)))
     }
 }
 

@@ -119,8 +119,7 @@ impl KafkaListeners {
         if let Some(newest) = newest.filter(|_| listeners.len() > 1) {
             let additional = listeners.iter().skip(1).map(|listener| {
                 let address = advertised.iter().find(|one| one.name == listener.name);
-                let address =
-                    address.map(|address| format!("={}", address.advertised_address())).unwrap_or_default();
+                let address = address.map_or_default(|address| format!("={}", address.advertised_address()));
                 format!(
                     "{}:{}:{}{address}",
                     listener.name,
@@ -270,8 +269,7 @@ impl KafkaListeners {
     fn check_names(&self, listeners: &[Listener], advertised: &[Listener]) -> Result<(), ConfigError> {
         let unknown = advertised.iter().find(|address| !listeners.iter().any(|one| one.name == address.name));
         let (Some(unknown), false) = (unknown, listeners.is_empty()) else { return Ok(()) };
-        let written =
-            |name: &str| self.settings.get(name).map(|(_, written)| written.to_string()).unwrap_or_default();
+        let written = |name: &str| self.settings.get(name).map_or_default(|(_, written)| written.to_string());
         let names: Vec<&str> = listeners.iter().map(|one| one.name.as_str()).collect();
         Err(ConfigError::Contradiction(format!(
             "{} has the listener {}, but {} does not; add it there, or advertise only listeners among {}",

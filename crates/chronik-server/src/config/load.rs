@@ -67,7 +67,7 @@ impl fmt::Display for SettingSource {
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// A value that the setting cannot have.
-    #[error("{written} is '{value}', and should be {form}{}", detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default())]
+    #[error("{written} is '{value}', and should be {form}{}", detail.as_ref().map_or_default(|detail| format!(" ({detail})")))]
     Value {
         /// The setting and its source.
         written: SettingSource,
@@ -140,7 +140,7 @@ pub enum ConfigError {
         cause: chronik_types::text::EncodingError,
     },
     /// A file with a syntax error.
-    #[error("{}{}: {message}; a line should look like num.partitions = 3, or log.retention.ms = \"7d\"", path.display(), line.map(|line| format!(", line {line}")).unwrap_or_default())]
+    #[error("{}{}: {message}; a line should look like num.partitions = 3, or log.retention.ms = \"7d\"", path.display(), line.map_or_default(|line| format!(", line {line}")))]
     Syntax {
         /// The file.
         path: PathBuf,
@@ -153,7 +153,7 @@ pub enum ConfigError {
     #[error("{0}; chronik-server --help lists the options")]
     Arguments(String),
     /// Several errors. A start reports the first, and `check` all of them.
-    #[error("{}", .0.first().map(ToString::to_string).unwrap_or_default())]
+    #[error("{}", .0.first().map_or_default(ToString::to_string))]
     Several(Vec<ConfigError>),
 }
 

@@ -237,7 +237,7 @@ impl Config {
         let is_explicit = self.security_mode() != SecurityMode::Off || self.security.is_some();
         (!is_explicit).then(|| {
             let setting = if self.is_clustered() { "cluster.secret" } else { "admin.password" };
-            let name = SettingDef::find(setting).map(SettingDef::env_name).unwrap_or_default();
+            let name = SettingDef::find(setting).map_or_default(SettingDef::env_name);
             format!(
                 "the data directory belongs to a secured node, but neither CHRONIK_CLUSTER_SECRET nor \
                  CHRONIK_ADMIN_PASSWORD is set; set {name} to its previous value, or set CHRONIK_SECURITY=off \

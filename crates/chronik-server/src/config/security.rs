@@ -245,7 +245,7 @@ impl ListenerView<'_> {
             return Err(ConfigError::Value {
                 written,
                 value: text.to_owned(),
-                form: SettingDef::find(name).map(SettingDef::form).unwrap_or_default(),
+                form: SettingDef::find(name).map_or_default(SettingDef::form),
                 detail: Some("Chronik supports none of them".to_owned()),
             });
         }

@@ -592,7 +592,7 @@ fn all_client_listeners_of_a_properties_file_are_opened() {
     let given = config(&["--properties=p"], &[], Some(file));
     assert_eq!((given.bind.0.as_str(), given.kafka_port), ("::", 9092));
     assert_eq!(given.advertise.as_ref().map(ToString::to_string).as_deref(), Some("inside:2"));
-    let external = given.external_listeners.as_ref().map(ExternalListeners::as_slice).unwrap_or_default();
+    let external = given.external_listeners.as_ref().map_or_default(ExternalListeners::as_slice);
     let expected = ExternalListener {
         name: "OUT".to_owned(),
         bind: Some("10.0.0.1".to_owned()),

@@ -131,7 +131,7 @@ async fn client_metrics(State(telemetry): State<Arc<Telemetry>>) -> Response {
     let turn = CLIENT_SCRAPES.acquire().await;
     let expose = move || {
         let _turn = turn;
-        telemetry.node().map(|node| node.broker.telemetry.expose()).unwrap_or_default()
+        telemetry.node().map_or_default(|node| node.broker.telemetry.expose())
     };
     respond(StatusCode::OK, PLAIN, tokio::task::spawn_blocking(expose).await.unwrap_or_default())
 }

@@ -38,7 +38,7 @@ pub(super) fn describe(telemetry: &Telemetry, topic: Option<&str>) -> Option<Rem
             damaged_count: stats.damaged_count,
             first_damage: stats.first_damage,
         },
-        partitions: topic.map(|topic| led_partitions(&image, own, topic)).unwrap_or_default(),
+        partitions: topic.map_or_default(|topic| led_partitions(&image, own, topic)),
     })
 }
 

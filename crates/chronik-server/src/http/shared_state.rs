@@ -55,7 +55,7 @@ impl SharedState {
     }
 
     pub(super) fn image(&self) -> Arc<MetadataImage> {
-        self.telemetry.node().map(|node| node.metadata.image()).unwrap_or_default()
+        self.telemetry.node().map_or_default(|node| node.metadata.image())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<String> {
@@ -65,8 +65,7 @@ impl SharedState {
 
     pub(super) fn entries(&self) -> ConfigMap {
         let pending = self.pending.lock().clone();
-        let mut entries =
-            self.image().configs(&CONSOLE_STATE).map(|it| ConfigMap::clone(it)).unwrap_or_default();
+        let mut entries = self.image().configs(&CONSOLE_STATE).map_or_default(|it| ConfigMap::clone(it));
         entries.retain(|name, _| !pending.contains_key(name));
         entries.extend(pending.into_iter().filter_map(|(name, value)| Some((name, value?))));
         entries

@@ -173,7 +173,7 @@ impl Telemetry {
 
     /// The state of the node's disk.
     pub fn disk_state(&self) -> DiskState {
-        self.node().map(|node| node.broker.cluster.disk_state()).unwrap_or_default()
+        self.node().map_or_default(|node| node.broker.cluster.disk_state())
     }
 
     /// The clock of the process.
@@ -232,7 +232,7 @@ impl Collector for NodeCollector {
             idle.collect(&mut into, telemetry.clock.monotonic())?;
         }
         rebalances::collect(&mut into, telemetry.node())?;
-        let counts = telemetry.node().map(|node| node.broker.request_counts()).unwrap_or_default();
+        let counts = telemetry.node().map_or_default(|node| node.broker.request_counts());
         sockets::collect(&mut into, &telemetry.requests, telemetry.sockets.get(), &counts)?;
         security::collect(
             &mut into,

@@ -92,14 +92,14 @@ async fn enter_service(
             .into());
         }
         health.set_wait_reason(wait_reason(node, network));
-        health.set_unconnected(network.map(PeerNetwork::missing_ids).unwrap_or_default());
+        health.set_unconnected(network.map_or_default(PeerNetwork::missing_ids));
         if !has_logged_full && node.broker.controller.waits_for_disk_space() {
             has_logged_full = true;
             tracing::warn!(target: LOGGER, "{NEEDS_DISK_SPACE}");
         }
         if !has_logged && !node.is_restoring() && WAITING_LOGGED_MS <= clock.monotonic().since_ms(started) {
             has_logged = true;
-            let missing = network.map(PeerNetwork::missing).unwrap_or_default();
+            let missing = network.map_or_default(PeerNetwork::missing);
             tracing::info!(
                 target: LOGGER,
                 "Waiting for a majority of the cluster's nodes; not connected yet: {}",

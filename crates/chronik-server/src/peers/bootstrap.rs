@@ -47,7 +47,7 @@ pub(crate) async fn find_cluster(
     health: &Health,
 ) -> Result<Option<String>, Box<dyn Error>> {
     let Some(own) = config.own_address.clone() else { return Ok(None) };
-    let servers = config.kraft.as_ref().map(|kraft| kraft.servers.clone()).unwrap_or_default();
+    let servers = config.kraft.as_ref().map_or_default(|kraft| kraft.servers.clone());
     let token = system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes);
     let introduction = discovery::introduction(config, token);
     let has_found_cluster = Addresses::has_found_cluster(&config.data_dir);

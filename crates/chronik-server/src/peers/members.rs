@@ -99,7 +99,7 @@ impl Shared {
 
     /// The peer list in normal form; empty if there is none.
     pub(super) fn list(&self) -> String {
-        self.peers.as_ref().map(Peers::to_string).unwrap_or_default()
+        self.peers.as_ref().map_or_default(Peers::to_string)
     }
 
     /// The addresses to send join requests to.

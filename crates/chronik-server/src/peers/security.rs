@@ -84,7 +84,7 @@ impl NodeSecurity {
             users: users.into_iter().map(NodeUser::new).collect(),
             authorizer: Box::new(move |principal, address| {
                 authorizer.as_ref().is_none_or(|authorizer| {
-                    let image = metadata.get().map(RaftHandle::image).unwrap_or_default();
+                    let image = metadata.get().map_or_default(RaftHandle::image);
                     let requester = Requester::new(principal.clone(), address);
                     authorizer.allows(image.acls(), &requester, Operation::ClusterAction, Resource::CLUSTER)
                 })

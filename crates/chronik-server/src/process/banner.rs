@@ -91,7 +91,7 @@ impl Banner {
     ) -> Self {
         let everywhere = addresses.iter().any(|address| address.ip().is_unspecified());
         let port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-        let first = addresses.first().map(ToString::to_string).unwrap_or_default();
+        let first = addresses.first().map_or_default(ToString::to_string);
         let address = match &config.advertise {
             Some(advertise) if advertise.port.is_some() => advertise.to_string(),
             Some(advertise) => format!("{advertise}:{port}"),
@@ -132,13 +132,10 @@ impl Banner {
         }
         match self.format {
             LogFormat::Text => {
-                let console =
-                    console_url.as_ref().map(|url| format!("Console  {url}\n  ")).unwrap_or_default();
-                let registry =
-                    registry_url.as_ref().map(|url| format!("Schemas  {url}\n  ")).unwrap_or_default();
-                let alias = chronik_cli::program_alias()
-                    .map(|line| format!("CLI      {line}\n  "))
-                    .unwrap_or_default();
+                let console = console_url.as_ref().map_or_default(|url| format!("Console  {url}\n  "));
+                let registry = registry_url.as_ref().map_or_default(|url| format!("Schemas  {url}\n  "));
+                let alias =
+                    chronik_cli::program_alias().map_or_default(|line| format!("CLI      {line}\n  "));
                 let block = format!(
                     "\nChronik {version}, node {node_id}, is ready for Kafka clients.\n  \
                      Address  {listening}\n  \

@@ -28,11 +28,15 @@ pub(super) fn run(loaded: Result<Box<Config>, ConfigError>) -> ExitCode {
     let counter = Arc::clone(&warning_count);
     logging::report_warnings(move |text| {
         counter.fetch_add(1, Ordering::Relaxed);
-        print(&format!("warning: {text}\n"));
+        print_finding(&format!("warning: {text}\n"));
     });
     let (errors, scope) = match loaded {
         Ok(mut config) => {
-            print(&format!("Checking node {} with {}\n", config.node_id, config.values.describe_sources()));
+            print_finding(&format!(
+                "Checking node {} with {}\n",
+                config.node_id,
+                config.values.describe_sources()
+            ));
             (check_node(&mut config), NOT_CHECKED)
         }
         Err(error) => {
@@ -40,11 +44,16 @@ pub(super) fn run(loaded: Result<Box<Config>, ConfigError>) -> ExitCode {
         }
     };
     for error in &errors {
-        print(&format!("error: {}\n", describe_error(error.as_ref())));
+        print_finding(&format!("error: {}\n", describe_error(error.as_ref())));
     }
     let warnings = counted(warning_count.load(Ordering::Relaxed), "warning");
     let code = print(&format!("{}, {warnings}. {scope}\n", counted(errors.len(), "error")));
     if errors.is_empty() { code } else { ExitCode::from(EXIT_FAILURE) }
+}
+
+/// Prints a line before the summary, whose exit code reports a failed output.
+fn print_finding(text: &str) {
+    logging::write_to(std::io::stdout(), text.as_bytes());
 }
 
 fn check_node(config: &mut Config) -> Vec<Box<dyn Error>> {

@@ -176,7 +176,7 @@ fn serve_http(
     let is_loopback = http.addresses().iter().all(|address| address.ip().is_loopback());
     let site = Site::of_node(config, console, is_loopback, sockets, telemetry)?;
     site.check_identity_provider();
-    let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
+    let key = site.key.as_ref().map_or_default(|key| format!("/{}", key.query()));
     let console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);
     let worker = http.serve(site, Arc::clone(on_panic))?;
     tracing::info!(

@@ -154,5 +154,5 @@ fn snapshot_ids(metadata: &Value) -> BTreeSet<u64> {
 }
 
 fn items(array: &Value) -> &[Value] {
-    array.as_array().map(Vec::as_slice).unwrap_or_default()
+    array.as_array().map_or_default(Vec::as_slice)
 }

@@ -114,7 +114,7 @@ impl Session {
             ["overrides", "defaults"].into_iter().find_map(|it| reply.text(&format!("/{it}/{name}")))
         };
         // Both properties are already encoded.
-        let prefix = property("prefix").map(|it| format!("/{}", it.trim_matches('/'))).unwrap_or_default();
+        let prefix = property("prefix").map_or_default(|it| format!("/{}", it.trim_matches('/')));
         let separator = property("namespace-separator").unwrap_or("%1F");
         let namespace =
             encoded(&settings.iceberg_catalog_namespace).replace('+', "%20").replace('.', separator);

@@ -157,7 +157,7 @@ impl Watchdog {
             // Network threads serve every disk, so one that hangs stops them all.
             is_stalled |= state == DiskState::Stalled;
         }
-        let first = self.probers.first().map(|(_, state)| *state).unwrap_or_default();
+        let first = self.probers.first().map_or_default(|(_, state)| *state);
         let state = match (is_stalled, logs.dirs().is_full()) {
             (true, _) => DiskState::Stalled,
             (false, true) => DiskState::Full,

@@ -305,11 +305,8 @@ impl World {
     pub(super) fn delete_from_last_in_sync_replica(&mut self) -> bool {
         let chosen = self.choose_replica(|state| state.leader.map(position));
         let Some(damaged) = chosen else { return true };
-        let replicas = self
-            .checkers
-            .partition_state(damaged.key)
-            .map(|state| state.replicas.to_vec())
-            .unwrap_or_default();
+        let replicas =
+            self.checkers.partition_state(damaged.key).map_or_default(|state| state.replicas.to_vec());
         if replicas.len() == 1 {
             return self.delete_only_replica(&damaged);
         }

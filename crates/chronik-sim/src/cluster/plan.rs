@@ -305,7 +305,7 @@ impl Plan {
 
     /// The configs that remote storage, tables and a link's source need in a new topic.
     pub(super) fn topic_configs(&self, name: &str) -> TopicConfigs {
-        let mut configs = self.remote.as_ref().map(|remote| remote.topic_configs(name)).unwrap_or_default();
+        let mut configs = self.remote.as_ref().map_or_default(|remote| remote.topic_configs(name));
         configs.extend(self.tables.iter().flat_map(|tables| tables.topic_configs(name)));
         // A mirror that lags by more than this misses tombstones and markers.
         if self.link.is_some() && [KEYS_TOPIC, OUTPUT_TOPIC].contains(&name) {

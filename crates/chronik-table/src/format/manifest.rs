@@ -147,7 +147,7 @@ impl ManifestWriter {
         ];
         let count = self.count();
         let bytes = self.out.into_file(&header, count);
-        let oldest = self.oldest_timestamp_us.map(|it| it.to_string()).unwrap_or_default();
+        let oldest = self.oldest_timestamp_us.map_or_default(|it| it.to_string());
         let name = attempt.name("manifests", &format!("-m{oldest}.avro"));
         (Manifest { name, size_bytes: bytes.len() as u64, ..self.manifest }, bytes)
     }

@@ -151,7 +151,7 @@ impl Converting {
             Origin::Structs(at, origins) => self.structs(origins, siblings.get(*at).unwrap_or(&Value::Null)),
             Origin::Blank(at, empty) => {
                 let value = siblings.get(*at).filter(|it| **it != Value::Null);
-                value.map(|it| empty.as_ref().unwrap_or(it).clone()).unwrap_or_default()
+                value.map_or_default(|it| empty.as_ref().unwrap_or(it).clone())
             }
             Origin::Missing(Some(default)) if self.fills => {
                 self.cell_count += 1 + cell_count(default);

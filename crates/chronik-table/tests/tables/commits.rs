@@ -44,7 +44,7 @@ fn assert_stops(node: &mut Node, reason: &str) {
     let before = node.world.bucket.objects().clone();
     let error = node.step().unwrap_err().to_string();
     assert!(error.contains(reason), "{error}");
-    assert!(before == *node.world.bucket.objects());
+    assert_eq!(before, *node.world.bucket.objects());
 }
 
 #[test]

@@ -274,7 +274,7 @@ impl History {
         let text = warnings.join(" ");
         let named: BTreeSet<_> = text.split(|it: char| !it.is_alphanumeric() && it != '_').collect();
         let is_upsert = metadata.state.layout.is_upsert;
-        let rows = metadata.snapshots.last().map(|it| self.table.scan(&metadata, it)).unwrap_or_default();
+        let rows = metadata.snapshots.last().map_or_default(|it| self.table.scan(&metadata, it));
         let expected: BTreeSet<_> =
             if is_upsert { self.latest.values().collect() } else { self.records.keys().collect() };
         assert_eq!(rows.keys().collect::<BTreeSet<_>>(), expected);

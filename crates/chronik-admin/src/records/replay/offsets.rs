@@ -44,7 +44,7 @@ impl FromStr for OffsetRanges {
             let (first, last) = offsets.split_once('-').unwrap_or((offsets, offsets));
             let range =
                 Range { from: parse_integer(first)?, until: parse_integer::<i64>(last)?.checked_add(1)? };
-            Some((partition.parse::<i32>().ok()?, range)).filter(|_| range.from < range.until)
+            (range.from < range.until).then_some((partition.parse::<i32>().ok()?, range))
         };
         // A comma begins an entry only before a partition. Otherwise it separates thousands.
         let pieces: Vec<&str> = text.split(',').collect();

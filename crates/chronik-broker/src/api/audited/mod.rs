@@ -171,7 +171,7 @@ impl Changes<'_> {
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         // A denial has its own event, whose repeats are counted.
         if !error.is_denial() {
-            let empty = || self.group.as_deref().map(Resources::in_group).unwrap_or_default();
+            let empty = || self.group.as_deref().map_or_default(Resources::in_group);
             self.by_status.entry(error.into()).or_insert_with(empty).push(kind, name, data);
         }
     }

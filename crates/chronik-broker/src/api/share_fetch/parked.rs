@@ -42,7 +42,7 @@ impl Watcher for ParkedFetch {
     fn arrived(&self, bytes: u64) -> bool {
         let before = self
             .missing_bytes
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |missing| Some(missing.saturating_sub(bytes)));
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |missing| Some(missing.saturating_sub(bytes)));
         before.is_ok_and(|missing| missing <= bytes)
     }
 

@@ -52,7 +52,7 @@ impl Links {
             return;
         }
         let view = session.source.view(Some(topics.into_iter().collect())).await;
-        let raises = view.as_ref().map(|view| plan_epochs(session, view, &self.image())).unwrap_or_default();
+        let raises = view.as_ref().map_or_default(|view| plan_epochs(session, view, &self.image()));
         let is_raising = !raises.is_empty();
         if is_raising && self.cluster.propose(raises).await.is_ok() {
             // The partitions are assigned in their new epochs.

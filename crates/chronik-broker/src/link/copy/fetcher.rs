@@ -106,7 +106,7 @@ impl Fetcher<'_> {
     /// Brings the fetch session up to date with the partitions that have changed.
     fn update_partitions(&mut self) {
         let mut state = self.session.copier.lock();
-        let mut changed = state.fetchers.get_mut(self.address).map(std::mem::take).unwrap_or_default();
+        let mut changed = state.fetchers.get_mut(self.address).map_or_default(std::mem::take);
         changed.append(&mut self.paused);
         for key in changed {
             if let Some(part) =

@@ -74,7 +74,7 @@ impl Links {
             return 0;
         }
         let topic = |of_topic: &[CopiedOffset]| AlterShareGroupOffsetsRequestTopic {
-            topic_name: of_topic.first().map(|first| first.topic.to_string()).unwrap_or_default(),
+            topic_name: of_topic.first().map_or_default(|first| first.topic.to_string()),
             partitions: (of_topic.iter())
                 .map(|it| AlterShareGroupOffsetsRequestPartition {
                     partition_index: it.partition,

@@ -48,7 +48,7 @@ pub(super) fn progress(progress: &Progress, record_bytes: usize) -> String {
         with_separators(progress.produced_records_per_second),
         with_separators(progress.consumed_records_per_second),
         if progress.has_faults { "; VERIFICATION HAS FAILED" } else { "" },
-        progress.problem.as_ref().map(|problem| format!("; retrying: {problem}")).unwrap_or_default(),
+        progress.problem.as_ref().map_or_default(|problem| format!("; retrying: {problem}")),
     )
 }
 

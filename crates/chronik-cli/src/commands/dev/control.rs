@@ -128,8 +128,7 @@ pub(super) fn send(session: &mut Session, control: Control) -> Result<(), Failur
     let printed = if session.is_json() {
         session.output.json(&outcome)
     } else {
-        let console =
-            outcome.console_url.as_ref().map(|url| format!(" Its console is at {url}")).unwrap_or_default();
+        let console = outcome.console_url.as_ref().map_or_default(|url| format!(" Its console is at {url}"));
         session.output.line(&format!("Node {} is {}.{console}", outcome.id, outcome.state))
     };
     printed.map_err(Failure::of("write the output"))

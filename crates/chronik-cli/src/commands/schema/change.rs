@@ -104,7 +104,7 @@ pub(super) fn create(session: &mut Session, candidate: &Candidate) -> Result<Exi
         session.output.json(&document)?;
     } else {
         let verb = if is_new { "registered" } else { "already registered" };
-        let version = version.map(|version| format!(", version {version}")).unwrap_or_default();
+        let version = version.map_or_default(|version| format!(", version {version}"));
         session.output.line(&format!("{verb}: subject {subject}{version}, id {id}, {format}"))?;
     }
     Ok(Exit::Success)
@@ -147,7 +147,7 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<Exit, 
     // The version that the plan shows is deleted, even if a newer one arrives during the prompt.
     let version =
         arguments.version.map(|it| read::version(session, subject, it)).transpose()?.map(|it| it.version);
-    let object = version.map(|version| format!("version {version} of ")).unwrap_or_default();
+    let object = version.map_or_default(|version| format!("version {version} of "));
     let operation = format!("cannot delete {object}subject {subject}");
     let timeout = session.timeout();
     let mut versions = session.call_registry(&operation, |registry, _| registry.history(subject, timeout))?;

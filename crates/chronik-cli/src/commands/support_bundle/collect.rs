@@ -228,7 +228,7 @@ impl Tasks {
             let mut text = String::new();
             for event in log.events {
                 let level = if event.is_warning { "WARN" } else { "INFO" };
-                let about = event.about.map(|about| format!("{about}: ")).unwrap_or_default();
+                let about = event.about.map_or_default(|about| format!("{about}: "));
                 writeln!(text, "{} {level} {}", event.time, clean(&(about + &event.text)))
                     .expect("writing to a String cannot fail");
             }

@@ -183,7 +183,7 @@ fn facts(it: &IcebergTable) -> Vec<(&'static str, String)> {
     facts.extend(it.warnings.iter().map(|warning| ("Warning", warning.clone())));
     facts.extend(it.published_version.map(|version| ("Published", format!("version {version}"))));
     facts.extend(it.publish_error.clone().map(|error| ("Publish error", error)));
-    let time = it.last_error_at.as_ref().map(|time| format!(" ({time})")).unwrap_or_default();
+    let time = it.last_error_at.as_ref().map_or_default(|time| format!(" ({time})"));
     facts.push(("Last error", dash(it.last_error.as_ref()) + &time));
     facts
 }

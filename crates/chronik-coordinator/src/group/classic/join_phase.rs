@@ -197,11 +197,7 @@ impl Group {
         SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
-            assignment: self
-                .members
-                .get(member_id)
-                .map(|member| member.assignment.clone())
-                .unwrap_or_default(),
+            assignment: self.members.get(member_id).map_or_default(|member| member.assignment.clone()),
             ..Default::default()
         }
     }

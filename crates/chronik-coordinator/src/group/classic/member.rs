@@ -63,8 +63,7 @@ impl Member {
         self.protocols
             .iter()
             .find(|protocol| protocol.name == name)
-            .map(|protocol| protocol.metadata.clone())
-            .unwrap_or_default()
+            .map_or_default(|protocol| protocol.metadata.clone())
     }
 
     /// Its most preferred protocol among `candidates`.
@@ -79,7 +78,7 @@ impl Member {
             group_instance_id: self.instance_id.as_deref().map(str::to_owned),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
-            member_metadata: protocol_name.map(|name| self.metadata(name)).unwrap_or_default(),
+            member_metadata: protocol_name.map_or_default(|name| self.metadata(name)),
             member_assignment: self.assignment.clone(),
         }
     }

@@ -162,8 +162,7 @@ impl ConsumerGroup {
         let before = known.as_ref().and_then(|id| self.members.get(id));
         // A join has all fields, so a null regex or assignor means none.
         let unchanged = before.filter(|_| epoch != JOIN_EPOCH);
-        let metadata =
-            heartbeat.metadata(unchanged.map(|member| member.metadata.clone()).unwrap_or_default());
+        let metadata = heartbeat.metadata(unchanged.map_or_default(|member| member.metadata.clone()));
         // The member has missed a response. Another step could take it two epochs ahead, which would fence it.
         let is_behind = epoch != JOIN_EPOCH && before.is_some_and(|member| member.current.epoch != epoch);
         let id = known

@@ -67,8 +67,7 @@ impl GroupCoordinator {
     /// Takes the keys for a group's next write.
     fn take_changed_keys(&mut self, id: &str) -> BTreeSet<TypedKey> {
         let mut writes = self.group_writes.get_mut(id);
-        let mut keys =
-            writes.as_mut().map(|writes| std::mem::take(&mut writes.unwritten)).unwrap_or_default();
+        let mut keys = writes.as_mut().map_or_default(|writes| std::mem::take(&mut writes.unwritten));
         if let Some(group) = self.modern.get_mut(id)
             && !(keys.is_empty() && group.unwritten().keys.is_empty())
         {

@@ -136,7 +136,7 @@ fn assignment(topics: impl Iterator<Item = (TopicId, Vec<i32>)>) -> Assignment {
 }
 
 fn partitions_value(state: &StatePartitions) -> ShareGroupStatePartitionMetadataValue {
-    let name = |topic_id| state.names.get(&topic_id).map(ToString::to_string).unwrap_or_default();
+    let name = |topic_id| state.names.get(&topic_id).map_or_default(ToString::to_string);
     let topics = |assignment| {
         let topic =
             |(topic_id, partitions)| TopicPartitionsInfo { topic_id, topic_name: name(topic_id), partitions };

@@ -152,8 +152,8 @@ impl StreamsGroup {
         let first_topology = self.check_topology(env, topology)?;
         let before = known.map(|(_, member)| member);
         self.check_owned(heartbeat, before)?;
-        let metadata = heartbeat.metadata(before.map(|it| it.metadata.clone()).unwrap_or_default());
-        let offsets = heartbeat.task_offsets(before.map(|it| it.offsets.clone()).unwrap_or_default());
+        let metadata = heartbeat.metadata(before.map_or_default(|it| it.metadata.clone()));
+        let offsets = heartbeat.task_offsets(before.map_or_default(|it| it.offsets.clone()));
         self.admit(env, heartbeat, known, (&metadata, &offsets), first_topology.as_ref())?;
 
         let known = known.map(|(id, _)| Arc::clone(id));

@@ -48,7 +48,7 @@ pub(super) struct Creation {
 impl GroupCoordinator {
     /// The internal topics that a streams group lacked at its last heartbeat.
     pub fn missing_internal_topics(&self, group_id: &str) -> Arc<[InternalTopic]> {
-        self.modern.streams.get(group_id).map(|group| Arc::clone(&group.layout.missing)).unwrap_or_default()
+        self.modern.streams.get(group_id).map_or_default(|group| Arc::clone(&group.layout.missing))
     }
 
     /// Returns whether the caller may create a group's missing topics, and must then call

@@ -88,7 +88,7 @@ impl StreamsGroup {
             add(StatusCode::AssignmentDelayed, format!("The next assignment waits for the {cause}."));
         }
         if let Some((code, detail)) = &self.layout.problem {
-            let cause = self.creation.error.as_ref().map(|error| format!(" {error}")).unwrap_or_default();
+            let cause = self.creation.error.as_ref().map_or_default(|error| format!(" {error}"));
             add(*code, format!("{detail}{cause}"));
         }
         if let Some(requester) = &self.shutdown_requester {

@@ -272,7 +272,7 @@ impl Group {
     fn listed(&self) -> String {
         let groups = self.coordinator.list_groups(&[], &[]).unwrap();
         assert!(groups.len() <= 1, "{groups:?}");
-        groups.first().map(|group| format!("{} {}", group.group_type, group.group_state)).unwrap_or_default()
+        groups.first().map_or_default(|group| format!("{} {}", group.group_type, group.group_state))
     }
 
     /// Checks that a new coordinator loads the same group.

@@ -173,8 +173,8 @@ fn nodes_stop_at_a_newer_format_and_report_its_version() {
     batch.format_version = FORMAT_VERSION_MAX + 1;
     cluster.node_mut(0).raw.propose(Vec::new(), batch.encode_to_vec()).unwrap();
     cluster.settle();
-    for at in 0..3 {
-        let Some(RaftError::Apply(error)) = &cluster.stopped[at] else { panic!("{:?}", cluster.stopped[at]) };
+    for stopped in &cluster.stopped[..3] {
+        let Some(RaftError::Apply(error)) = stopped else { panic!("{stopped:?}") };
         let text = error.to_string();
         let version = format!("format version {}", FORMAT_VERSION_MAX + 1);
         assert!(text.contains(&version) && text.contains("upgrade this node"), "{text}");

@@ -235,5 +235,5 @@ fn a_record_with_2000_fields_is_evolved_and_carries_a_megabyte() {
     assert!(compare(&new, &old).is_compatible() && compare(&old, &new).is_compatible());
     let members: Vec<_> = (0..2_000).map(|at| format!("'f{at}':'{}'", "a".repeat(500))).collect();
     let value = format!("{{{}}}", members.join(","));
-    assert!(decode(&old, &encode(&old, &value).unwrap()).unwrap() == json(&value));
+    assert_eq!(decode(&old, &encode(&old, &value).unwrap()).unwrap(), json(&value));
 }

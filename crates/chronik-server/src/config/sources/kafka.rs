@@ -179,7 +179,7 @@ impl KafkaSettings {
             let Some(Setting { written, text }) = self.0.get_mut(name) else { continue };
             let effect = value.map_or("it is ignored".to_owned(), |value| format!("{value} is used instead"));
             values.warn(format!("{written} is '{text}', but {reason}; {effect}"));
-            *text = value.map(|value| value.to_string()).unwrap_or_default();
+            *text = value.map_or_default(|value| value.to_string());
         }
     }
 

@@ -161,7 +161,7 @@ pub(super) fn judge<'a>(name: &str, text: &str, value_of: impl Fn(&str) -> Optio
         None => {
             let known = SETTINGS.iter().map(|spec| spec.name).chain(kafka_broker_configs().iter().copied());
             let suggestion = similar_name(name, known.map(str::to_owned));
-            let suggestion = suggestion.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
+            let suggestion = suggestion.map_or_default(|name| format!("; did you mean {name}?"));
             Outcome::Ignored(format!("it is not a setting of Chronik or Kafka 4.4{suggestion}"))
         }
     }

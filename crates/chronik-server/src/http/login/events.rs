@@ -25,7 +25,7 @@ pub(in crate::http) fn audit(
     if let Some(log) = telemetry.audit_log() {
         let login = Login { service, protocol, peer: (address, 0).into(), outcome };
         log.record_login(telemetry.clock().now(), login, &|principal| {
-            telemetry.node().map(|node| node.broker.cluster.named_groups(principal)).unwrap_or_default()
+            telemetry.node().map_or_default(|node| node.broker.cluster.named_groups(principal))
         });
     }
 }

@@ -78,7 +78,7 @@ pub(super) struct Logins {
 /// The client security with which a console connects for a user. A cluster without node keys has no ACLs, and its first
 /// listener needs no authentication.
 pub(super) fn security_of(keys: Option<&NodeKeys>, visitor: Visitor) -> Security {
-    keys.map(|keys| Security::of_visitor(keys.client_config(), visitor)).unwrap_or_default()
+    keys.map_or_default(|keys| Security::of_visitor(keys.client_config(), visitor))
 }
 
 impl From<LoginError> for ConsoleResponse {

@@ -144,7 +144,7 @@ impl Provider {
     /// Ties a session to the settings that determine its user and groups, so that it ends when they change.
     pub(super) fn prove(&self, key: &Key) -> String {
         let OidcSettings { issuer, client_id, rules, .. } = &self.settings;
-        let groups_claim = rules.groups_claim.as_ref().map(ToString::to_string).unwrap_or_default();
+        let groups_claim = rules.groups_claim.as_ref().map_or_default(ToString::to_string);
         let required = rules.required_claims.to_string();
         let mut parts =
             [issuer, client_id, &rules.subject_claim, &groups_claim].map(String::as_bytes).to_vec();

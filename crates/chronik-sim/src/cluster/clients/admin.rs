@@ -105,7 +105,7 @@ impl Admin {
             has_registry: plan.registry.is_some(),
             remote: plan.remote.clone(),
             topic_configs: missing.iter().map(|name| (name.clone(), plan.topic_configs(name))).collect(),
-            group_configs: plan.shares.map(|shares| shares.group_configs(bug)).unwrap_or_default(),
+            group_configs: plan.shares.map_or_default(|shares| shares.group_configs(bug)),
             node_count: plan.node_count,
             partition_count: plan.partition_count,
             replication_factor: plan.replication_factor,

@@ -124,7 +124,7 @@ impl Scanner {
         let Some(scan) = self.scan.as_mut().filter(|_| !self.is_in_flight) else { return };
         scan.requests_left -= 1;
         let PartitionKey { topic: topic_id, partition } = scan.key;
-        let leader = self.routing.by_id(topic_id).map(|topic| topic.leader(partition)).unwrap_or_default();
+        let leader = self.routing.by_id(topic_id).map_or_default(|topic| topic.leader(partition));
         let Some(node) = leader.node else { return self.routing.invalidate() };
         let (isolation_level, current_leader_epoch) = (i8::from(scan.is_read_committed), leader.epoch.get());
         self.is_in_flight = true;

@@ -42,7 +42,7 @@ impl World {
         let Some(before) = self.newest_image().filter(|_| node < self.plan.bootstrap_count) else {
             return true;
         };
-        let voters = self.leader().map(|leader| leader.handle.quorum().voters).unwrap_or_default();
+        let voters = self.leader().map_or_default(|leader| leader.handle.quorum().voters);
         let affected = self.affected_by(failure, node);
         let spared_count =
             |nodes: &[NodeId]| nodes.iter().filter(|it| !affected.contains(&position(**it))).count();

@@ -166,13 +166,13 @@ impl Call {
             Self::Probe(context, id) => ("GET", by_id(context, *id), None),
             Self::Latest(subject) => ("GET", format!("/subjects/{subject}/versions/latest"), None),
             Self::Delete { subject, number, is_permanent } => {
-                let version = number.map(|number| format!("/versions/{number}")).unwrap_or_default();
+                let version = number.map_or_default(|number| format!("/versions/{number}"));
                 ("DELETE", format!("/subjects/{subject}{version}?permanent={is_permanent}"), None)
             }
             Self::List => ("GET", "/schemas?subjectPrefix=:*:&deleted=true".to_owned(), None),
             Self::AllowAnything => ("PUT", "/config".to_owned(), Some(json!({ "compatibility": "NONE" }))),
         };
-        let body = body.map(|body| body.to_string().into()).unwrap_or_default();
+        let body = body.map_or_default(|body| body.to_string().into());
         SchemaRegistryRequest { method: method.to_owned(), target, body, ..Default::default() }
     }
 }

@@ -126,7 +126,7 @@ impl World {
                     return Err(format!("only one of the nodes {other} and {id} lists {version}"));
                 }
             }
-            Ok(first.map(|(_, listed)| listed).unwrap_or_default())
+            Ok(first.map_or_default(|(_, listed)| listed))
         });
         match agreed {
             Ok(listed) => self.checkers.final_versions(&listed),

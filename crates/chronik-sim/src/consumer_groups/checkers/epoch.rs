@@ -70,8 +70,7 @@ impl World {
             !observed.is_outdated || observed.revealed_epoch == 0
         };
         if !is_valid {
-            let last =
-                observed.group.as_ref().map(|group| summary::group(group).to_string()).unwrap_or_default();
+            let last = observed.group.as_ref().map_or_default(|group| summary::group(group).to_string());
             let (next, revealed) = (summary::group(&described), observed.revealed_epoch);
             return Err(format!("EPOCH: [{next}] follows [{last}] and a response with epoch {revealed}"));
         }

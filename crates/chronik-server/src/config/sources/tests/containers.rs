@@ -175,7 +175,7 @@ fn cli_finds_a_listener_that_works_inside_the_container() {
             found.map(|(_, text)| text.as_bytes().to_vec()).ok_or(io::ErrorKind::NotFound.into())
         };
         let node = local_node(variables.map(|(name, value)| (name.into(), value.into())), &mut read);
-        node.map(|node| node.listener(protocol).unwrap().addresses[0].to_string()).unwrap_or_default()
+        node.map_or_default(|node| node.listener(protocol).unwrap().addresses[0].to_string())
     };
     let several = "KAFKA_ADVERTISED_LISTENERS=SSL://k:1,HOST://localhost:2,PUBLIC://p:3,IN://k:4\n\
                    KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=HOST:PLAINTEXT,PUBLIC:PLAINTEXT,IN:PLAINTEXT";

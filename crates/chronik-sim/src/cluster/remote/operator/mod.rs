@@ -35,7 +35,7 @@ pub(in crate::cluster) struct Operator {
 
 impl World {
     fn operator_plan(&self) -> OperatorPlan {
-        self.plan.remote.as_ref().map(|remote| remote.operator).unwrap_or_default()
+        self.plan.remote.as_ref().map_or_default(|remote| remote.operator)
     }
 
     /// Acts at each periodic check, without waiting for responses.
