@@ -1,8 +1,8 @@
 module chronik/tests/lib/cloud-disk
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/hanwen/go-fuse/v2 v2.12.1
-	golang.org/x/sys v0.48.0
+	golang.org/x/sys v0.51.0
 )
