@@ -33,7 +33,7 @@ jobs:
         run: rustup toolchain install
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       # The load generator of profile-guided optimization is written in Go.
       - uses: actions/setup-go@v5
         with:
@@ -44,8 +44,9 @@ jobs:
         if: runner.os == 'Linux'
         run: |
           docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source --env HOME=/tmp \
-            --volume "$(go env GOROOT):/usr/local/go:ro" rust:1.95-bookworm sh -c \
-            'rustup toolchain install && rustup component add llvm-tools && PATH=$PATH:/usr/local/go/bin scripts/build-dist'
+            --volume "$HOME/.cargo:/tmp/.cargo" --volume "$HOME/.rustup:/tmp/.rustup" \
+            --volume "$(go env GOROOT):/usr/local/go:ro" "python:$(cat .python-version)-bookworm" sh -c \
+            'PATH=$PATH:/tmp/.cargo/bin:/usr/local/go/bin scripts/build-dist'
       - name: Compile on macOS
         if: runner.os == 'macOS'
         run: scripts/build-dist

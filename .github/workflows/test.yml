@@ -45,7 +45,19 @@ jobs:
           persist-credentials: false
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
-      # The runner's image has the other toolchains.
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - uses: actions/setup-go@v5
         with:
           go-version-file: tests/clients/go/go.mod

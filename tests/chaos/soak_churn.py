@@ -18,7 +18,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 import confluent_kafka
 import kafka
@@ -40,7 +40,6 @@ RETRIED_STATUSES = (408, 429, 500, 502, 503, 504)
 # The last value in each partition. All duplicates of the numbered records precede it.
 END = b"end"
 
-Result = TypeVar("Result")
 # The partition, offset and value of a record.
 Record = tuple[int, int, bytes]
 
@@ -58,7 +57,7 @@ def is_retriable(error: Exception) -> bool:
     return isinstance(error, Unavailable | OSError | wire.Closed | http.client.HTTPException)
 
 
-def retry(call: Callable[[], Result]) -> Result:
+def retry[Result](call: Callable[[], Result]) -> Result:
     """Return the result of `call`. Retriable errors are logged, and retried after a pause."""
     deadline = time.monotonic() + TIMEOUT_S
     while True:

@@ -51,7 +51,7 @@ class Faults:
         self.counts: Counter[str] = Counter()
         # The node that is meant to be offline.
         self.stopped: Node | None = None
-        self.steps: Generator[None, None, None] | None = None
+        self.steps: Generator[None] | None = None
         # The first rolling restart upgrades the nodes to this program.
         self.upgrade = upgrade
         self.others = self.random.sample(self.nodes, len(self.nodes) - 1)
@@ -80,14 +80,14 @@ class Faults:
         except StopIteration:
             self.steps = None
 
-    def _slow_down(self, node: Node) -> Generator[None, None, None]:
+    def _slow_down(self, node: Node) -> Generator[None]:
         self.log(f"slow node: node {node.node_id}")
         with node.throttled():
             yield from pause(SLOW_S)
         yield from until(f"all replicas are in sync after node {node.node_id} was slow", self._is_in_sync)
         self.log("slow node: all replicas are in sync")
 
-    def _restart(self, kind: str, nodes: list[Node]) -> Generator[None, None, None]:
+    def _restart(self, kind: str, nodes: list[Node]) -> Generator[None]:
         for node in nodes:
             self.log(f"{kind}: node {node.node_id}")
             self.stopped = node

@@ -48,7 +48,7 @@ def first_success(node: Node | KafkaNode, attempt: Callable[[wire.Connection], i
                 while attempt(connection) != 0:
                     time.sleep(0.005)
                 return time.monotonic()
-        except (OSError, wire.Closed):
+        except OSError, wire.Closed:
             time.sleep(0.005)
     raise AssertionError(f"no success at node {node.node_id} within {timeout_s:.0f} s")
 
@@ -126,7 +126,7 @@ def restart_with_history(binary: Path, entries: int) -> tuple[float, list[float]
 def is_serving(node: Node) -> bool:
     try:
         return len(node.metadata(["large"]).topics["large"]) == 10_000
-    except (OSError, wire.Closed):
+    except OSError, wire.Closed:
         return False
 
 

@@ -41,12 +41,6 @@ def round_trip(engine: Engine, *command: str | Path) -> None:
     assert "consumed hello" in output.splitlines(), output
 
 
-def node() -> Path | str:
-    """Return a Node.js that is recent enough for the module."""
-    own = CACHE / "node/bin/node"
-    return own if own.exists() else program("node", "nodejs")
-
-
 @pytest.mark.parametrize("mode", ["apache", "confluent", "listener", "deprecated"])
 def test_java(engine: Engine, mode: str) -> None:
     libs = installed(CACHE / "testcontainers/libs", "testcontainers")
@@ -67,7 +61,7 @@ def test_python(engine: Engine, mode: str) -> None:
 
 @pytest.mark.parametrize(("image", "mode"), [(RECENT, "zookeeper"), (OLD, "kraft"), (KRAFT_ONLY, "kraft")])
 def test_node(engine: Engine, image: str, mode: str) -> None:
-    round_trip(engine, node(), PROGRAMS / "node/round-trip.mjs", image, mode)
+    round_trip(engine, program("node", "nodejs"), PROGRAMS / "node/round-trip.mjs", image, mode)
 
 
 @pytest.mark.parametrize("mode", ["zookeeper", "kraft"])
@@ -79,4 +73,4 @@ def test_node_with_scram_over_tls(engine: Engine, mode: str, tmp_path: Path) -> 
     )
     store = ("-out", f"{tmp_path}/server.p12", "-passout", "pass:store-secret")
     engine.run("openssl", "pkcs12", "-export", "-inkey", key, "-in", certificate, *store)
-    round_trip(engine, node(), PROGRAMS / "node/round-trip.mjs", RECENT, mode, tmp_path)
+    round_trip(engine, program("node", "nodejs"), PROGRAMS / "node/round-trip.mjs", RECENT, mode, tmp_path)

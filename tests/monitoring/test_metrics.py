@@ -100,7 +100,7 @@ class HttpPort:
                 received = b""
                 while chunk := connection.recv(65536):
                     received += chunk
-            except (ConnectionError, BrokenPipeError):
+            except ConnectionError, BrokenPipeError:
                 return b""
             return received
 
@@ -175,7 +175,7 @@ def join_and_commit(node: Chronik, group: str, topic: str) -> KafkaConsumer:
         try:
             consumer.seek(TopicPartition(topic, 0), 5)
             consumer.commit()
-        except (ValueError, KafkaError):
+        except ValueError, KafkaError:
             # The client joins on a background thread, so the partition may be briefly unassigned again.
             return False
         return True

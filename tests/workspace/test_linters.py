@@ -96,10 +96,8 @@ def test_shell_scripts_pass_shellcheck() -> None:
 def test_python_passes_ruff() -> None:
     run(linter("ruff"), "check", "--no-cache", "tests")
     run(linter("ruff"), "format", "--no-cache", "--check", "tests")
-    # These run on the oldest Python that the wheel supports.
     for command in (["check"], ["format", "--check"]):
-        options = ["--no-cache", "--config=tests/ruff.toml", "--target-version=py39"]
-        run(linter("ruff"), *command, *options, "examples", "packaging")
+        run(linter("ruff"), *command, "--no-cache", "--config=tests/ruff.toml", "examples", "packaging")
 
 
 @pytest.mark.needs("linters", "git")

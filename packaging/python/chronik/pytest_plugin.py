@@ -47,7 +47,7 @@ def _start(request: pytest.FixtureRequest, nodes: int) -> Cluster:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
     """Add the nodes' warnings to the report of a failed test."""
     report = (yield).get_result()
     fixtures = (getattr(item, "funcargs", None) or {}).values() if report.failed else []

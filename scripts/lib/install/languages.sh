@@ -53,12 +53,8 @@ install_venv() (
 
 # kafka-python 2.0.2 cannot be imported from Python 3.12 on.
 install_old_kafka_python() {
-    local python=python3
-    if is_at_least "$(version_of python3 -V)" 3.12; then
-        install_conda_python
-        python=$CONDA_PYTHON
-    fi
-    install_venv kafka-python-2.0.2 tests/clients/kafka-python/requirements-2.0.2.txt "$python"
+    install_conda_python
+    install_venv kafka-python-2.0.2 tests/clients/kafka-python/requirements-2.0.2.txt "$CONDA_PYTHON"
 }
 
 # Java
@@ -120,6 +116,13 @@ build_go_clients() {
 
 # Rust
 
+# Extends the toolchain of rust-toolchain.toml: add_to_rust component|target NAME
+add_to_rust() (
+    step_needs flock rustup rust
+    lock rustup
+    rustup --quiet "$1" add "$2"
+)
+
 # build_rskafka_suite [FEATURE]
 build_rskafka_suite() (
     local target=$CACHE/target-rskafka feature=${1:-} stamp
@@ -160,6 +163,8 @@ build_release() {
         mkdir -p "$build/source"
         git archive "$commit" | tar --extract --directory "$build/source"
         cd "$build/source" || exit
+        # The release's own version of Rust may not be installed.
+        cp "$OLDPWD/rust-toolchain.toml" .
         CARGO_INCREMENTAL=0 cargo build --locked --profile "$profile" --bin "$program" --target-dir target
         mv "target/${profile/#dev/debug}/$program" ..
         rm -rf "$build/source"
@@ -177,6 +182,4 @@ install_testcontainers() {
     install_jars testcontainers $programs/java/pom.xml
     install_node_packages $programs/node
     build_go_program testcontainers-go $programs/go .
-    # The Node.js module needs version 22.
-    if ! is_at_least "$(version_of node --version)" 22; then install_conda node "nodejs>=22"; fi
 }

@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # Checks the toolchains, which the machine must provide. A check prints one line for each problem, with its remedy.
 
-PYTHON_VERSION_MIN=3.11
-JDK_VERSION_MIN=17
-MAVEN_VERSION_MIN=3.6.3
-NODE_VERSION_MIN=18
+PYTHON_VERSION_MIN=3.14
+JDK_VERSION_MIN=25
+MAVEN_VERSION_MIN=3.10
+NODE_VERSION_MIN=26
 
 # Prints the first version number in a command's output, or nothing if the command fails.
 version_of() {
@@ -34,6 +34,9 @@ check_program() { machine_has "$1" || echo "$1 is not installed; $2"; }
 # Prints the remedy for a toolchain that distributions package: from_distribution DEBIAN-PACKAGE
 from_distribution() { echo "install your distribution's package (Debian: $1)"; }
 
+# Prints the remedy for a toolchain that is too old in most distributions: from_site URL
+from_site() { echo "install it from $1, and add its bin directory to PATH"; }
+
 check_rust() {
     local remedy="install rustup from https://rustup.rs, and add ~/.cargo/bin to PATH"
     if machine_has rustup; then remedy="run 'rustup toolchain install' in the checkout"; fi
@@ -50,7 +53,7 @@ check_component() {
 
 check_jdk() {
     local remedy
-    remedy=$(from_distribution default-jdk-headless)
+    remedy=$(from_site https://adoptium.net)
     check_version JDK $JDK_VERSION_MIN "$remedy" java --version
     if machine_has java; then check_program javac "$remedy"; fi
 }
@@ -83,14 +86,15 @@ check_toolchain() {
         component:*) check_component "${1#*:}" ;;
         pip) echo "Python has neither pip $PIP_VERSION_MIN nor ensurepip; $(from_distribution python3-venv)" ;;
         cc | gcc) check_program "$1" "$(from_distribution build-essential)" ;;
-        python) check_version Python $PYTHON_VERSION_MIN "$(from_distribution python3)" python3 -V ;;
+        python) check_version Python $PYTHON_VERSION_MIN "$(from_site https://www.python.org/downloads)" python3 -V ;;
         jdk) check_jdk ;;
-        maven) check_version Maven $MAVEN_VERSION_MIN "$(from_distribution maven)" mvn --batch-mode --version ;;
-        node) check_version Node.js $NODE_VERSION_MIN "$(from_distribution nodejs)" node --version ;;
-        npm | git) check_program "$1" "$(from_distribution "$1")" ;;
+        maven) check_version Maven $MAVEN_VERSION_MIN "$(from_site https://maven.apache.org)" mvn --batch-mode --version ;;
+        node) check_version Node.js $NODE_VERSION_MIN "$(from_site https://nodejs.org)" node --version ;;
+        npm) check_program npm "$(from_site https://nodejs.org)" ;;
+        git) check_program git "$(from_distribution git)" ;;
+        rustup) check_program rustup "$(from_site https://rustup.rs)" ;;
         go)
-            check_version Go "$(version_of grep '^go ' tests/clients/go/go.mod)" \
-                "install it from https://go.dev/dl, and add its bin directory to PATH" go version
+            check_version Go "$(version_of grep '^go ' tests/clients/go/go.mod)" "$(from_site https://go.dev/dl)" go version
             ;;
         micromamba) check_program micromamba "install it as https://mamba.readthedocs.io describes, and add it to PATH" ;;
         ps) check_program ps "$(from_distribution procps)" ;;
