@@ -21,7 +21,7 @@ from release import BOOTSTRAP, NAME, TIMEOUT_S, TOPIC, Release, await_acknowledg
 from workload import PARTITIONS, read_all
 
 from checks import expect
-from security import NEW_KEY, openssl
+from security import NEW_CA, NEW_KEY, openssl
 
 
 def scaling(kubelet: Kubelet) -> None:
@@ -194,7 +194,7 @@ def create_prerequisites(api: ControlPlane) -> None:
     api.check("kubectl", "create", "secret", "generic", "credentials", *keys)
     names = [f"DNS:{NAME}.{domain}", f"DNS:*.{NAME}-headless.{domain}", *(f"IP:{ip}" for ip in NODE_ADDRESSES.values())]
     (directory / "names").write_text(f"subjectAltName={','.join(names)}\n")
-    openssl(directory, f"req -x509 {NEW_KEY} -days 9 -keyout ca.key -out ca.crt -subj /CN=ca")
+    openssl(directory, f"{NEW_CA} -keyout ca.key -out ca.crt")
     openssl(directory, f"req -new {NEW_KEY} -keyout tls.key -out tls.csr -subj /CN=broker")
     openssl(directory, "x509 -req -in tls.csr -CA ca.crt -CAkey ca.key -CAcreateserial -extfile names -out tls.crt")
     files = [f"--from-file={directory / name}" for name in ["tls.crt", "tls.key", "ca.crt"]]

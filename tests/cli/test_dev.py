@@ -154,7 +154,7 @@ def test_nothing_outlives_a_killed_supervisor_and_the_next_run_removes_its_direc
     next_line(run.process)
     run.text("dev pause 1")
     descendants = Descendants(run.process.pid)
-    assert run.ready["nodes"][0]["pid"] in descendants.handles
+    assert run.ready["nodes"][0]["pid"] in descendants.start_times
     run.stop(signal.SIGKILL)
     descendants.assert_all_exit()
     assert machine.directories() == [Path(run.ready["directory"])]

@@ -24,6 +24,8 @@ PASSWORD = "correct-horse-battery-staple"
 METRICS_TOKEN = "a-token-that-reads-the-metrics-of-tests"
 JAAS = "org.apache.kafka.common.security.{} required"
 NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+# Python's default TLS context requires a CA to state its key usage.
+NEW_CA = f"req -x509 {NEW_KEY} -days 9 -subj /CN=ca -addext keyUsage=critical,keyCertSign,cRLSign"
 SASL_HANDSHAKE, CREATE_ACLS, SASL_AUTHENTICATE, ALTER_CLIENT_QUOTAS = 17, 30, 36, 49
 
 
@@ -47,7 +49,7 @@ def certificate_authority(*names: str) -> Iterator[Path]:
     """Yield a temporary directory with a new CA (ca.pem) and a certificate for each name."""
     with tempfile.TemporaryDirectory(prefix="chronik-security-") as path:
         directory = Path(path)
-        openssl(directory, f"req -x509 {NEW_KEY} -days 9 -keyout ca.key -out ca.pem -subj /CN=ca")
+        openssl(directory, f"{NEW_CA} -keyout ca.key -out ca.pem")
         for name in names:
             certificate(directory, name)
         yield directory

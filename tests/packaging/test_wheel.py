@@ -141,7 +141,7 @@ def test_killing_pytest_leaves_no_process_and_no_data(project: Project) -> None:
             descendants = Descendants(run.pid)
         finally:
             run.kill()
-    assert len(descendants.handles) > 3
+    assert len(descendants.start_times) > 3
     descendants.assert_all_exit()
     assert not Path(directory).exists()
 

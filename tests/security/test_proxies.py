@@ -27,7 +27,7 @@ from web_client import WebClient
 
 from cluster import eventually
 from prerequisites import ROOT, program
-from security import NEW_KEY, PASSWORD, await_line, openssl
+from security import NEW_CA, NEW_KEY, PASSWORD, await_line, openssl
 
 pytestmark = [pytest.mark.suite("access"), pytest.mark.full, pytest.mark.needs("openssl"), pytest.mark.chronik_only]
 
@@ -42,7 +42,7 @@ CLIENT, DENIED = "192.0.2.7", "192.0.2.66"
 def server_tls(directory: Path) -> ssl.SSLContext:
     """Create ca.pem, and server.pem with server.key for this machine."""
     (directory / "names").write_text(f"subjectAltName=IP:{HOST},IP:127.0.0.1\n")
-    openssl(directory, f"req -x509 {NEW_KEY} -keyout ca.key -out ca.pem -subj /CN=ca")
+    openssl(directory, f"{NEW_CA} -keyout ca.key -out ca.pem")
     openssl(directory, f"req -new {NEW_KEY} -keyout server.key -out server.csr -subj /CN=server")
     openssl(
         directory, "x509 -req -in server.csr -CA ca.pem -CAkey ca.key -CAcreateserial -extfile names -out server.pem"

@@ -347,7 +347,8 @@ mod tests {
         for (length, fits) in [(BLOCK_BYTES + 1, false), (BLOCK_BYTES, true)] {
             let mut bytes = frame(FrameInfo::new().block_size(BlockSize::Max4MB), &vec![7; length]);
             assert_eq!(read(&bytes, usize::MAX), Ok(vec![7; length]));
-            bytes[4..7].copy_from_slice(&DESCRIPTOR);
+            // This byte declares the block size. The descriptor's checksum is not checked in a stored frame.
+            bytes[5] = DESCRIPTOR[1];
             assert_eq!(read(&bytes, usize::MAX).is_ok(), fits);
         }
     }
