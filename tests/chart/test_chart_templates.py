@@ -298,7 +298,8 @@ def pod_of(directory: Path, *options: str) -> Object:
 
 def test_own_affinity_keeps_the_spread_unless_it_replaces_it(tmp_path: Path) -> None:
     default = pod_of(tmp_path)["spec"]["affinity"]
-    for kind, expected in [("nodeAffinity", default), ("podAntiAffinity", {})]:
+    cases: dict[str, Object] = {"nodeAffinity": default, "podAntiAffinity": {}}
+    for kind, expected in cases.items():
         affinity: Object = {kind: {}}
         assert (
             pod_of(tmp_path, f"--set-json=affinity={json.dumps(affinity)}")["spec"]["affinity"] == affinity | expected

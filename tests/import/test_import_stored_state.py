@@ -70,7 +70,8 @@ def escape_cluster_id(site: Site) -> None:
 
 @pytest.mark.parametrize("site", ["3.3", "3.6"], indirect=True)
 def test_volume_is_imported_under_its_configured_id_and_can_be_altered(site: Site, schemas: Schemas) -> None:
-    expected = site.load("stopped") | {"configs": {"segment.bytes": "1024"}, "quotas": ["::1"]}
+    expected = site.load("stopped")
+    expected.update(configs={"segment.bytes": "1024"}, quotas=["::1"])
     expected["acls"] = [it for it in expected["acls"] if it != "queue User:"]
     site.chronik.configs["cluster.id"] = OLD_CLUSTER_IDS[site.release]
     site.chronik.start()

@@ -161,8 +161,9 @@ def populate(schemas: Schemas, address: str) -> None:
     }
     tasks: Message = {"ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": []}
     streams = tasks | {"RebalanceTimeoutMs": 60_000, "Topology": {"Subtopologies": [subtopology]}, "ProcessId": "a"}
+    share: Message = {"SubscribedTopicNames": ["orders"]}
     for api, version, group, fields in [
-        ("ShareGroupHeartbeat", 1, "workers", {"SubscribedTopicNames": ["orders"]}),
+        ("ShareGroupHeartbeat", 1, "workers", share),
         ("StreamsGroupHeartbeat", 0, "counter", streams),
     ]:
         member: Message = {"GroupId": group, "MemberId": "member"}

@@ -22,7 +22,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory  # type: ignore[import-untyped]
+from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 from grpc_tools import protoc
 from registry_protobuf_schemas import FileGenerator, edit, families
 
@@ -157,7 +157,7 @@ def file_results() -> Iterator[dict[str, Any]]:
         generator = FileGenerator(rng)
         text = generator.text()
         files, error = compile_text(text)
-        line = {"text": text, "payloads": [], "edits": []} | result(files, error)
+        line: dict[str, Any] = {"text": text, "payloads": [], "edits": []} | result(files, error)
         if files:
             line["payloads"] = list(payloads(rng, files, generator.messages))
             for start, end, replacement in [edit(rng, text) for _ in range(EDITS_PER_FILE)]:

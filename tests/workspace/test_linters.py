@@ -112,7 +112,8 @@ def test_python_passes_mypy(tmp_path: Path) -> None:
 
     sources = map(with_unique_name, git_files("*.py"))
     # The client libraries are not installed in mypy's environment.
-    run(linter("mypy"), f"--cache-dir={CACHE / 'mypy'}", "--disable-error-code=import-not-found", *sources)
+    ignored = [f"--disable-error-code={code}" for code in ("import-not-found", "import-untyped")]
+    run(linter("mypy"), f"--cache-dir={CACHE / 'mypy'}", *ignored, *sources)
 
 
 @pytest.mark.needs("biome", "git")

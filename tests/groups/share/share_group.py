@@ -225,7 +225,8 @@ class ShareGroup:
         request: Message = {"LeaderEpoch": self.topic.leader_epoch(), "StartOffset": start, "DeliveryCompleteCount": 0}
         request["StateEpoch"] = self.call_state("ReadShareGroupStateSummary")["StateEpoch"]
         request["StateBatches"] = [dict(zip(names, batch, strict=True)) for batch in batches]
-        return self.call_state("WriteShareGroupState", **(request | fields))["ErrorCode"]
+        request.update(fields)
+        return self.call_state("WriteShareGroupState", **request)["ErrorCode"]
 
     def read_state(self, leader_epoch: int | None = None) -> int | tuple[int, States]:
         """Return an error code, or the start offset and states of partition 0. It fences no leader by default."""
