@@ -423,6 +423,17 @@ impl LogDir {
         kind: JournalEntryKind,
         offset: i64,
     ) -> Result<u64, LogError> {
+        self.write_journal_entries(partition, topic_id, kind, &[offset])
+    }
+
+    /// Does the same with one entry for each offset.
+    pub(crate) fn write_journal_entries(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        kind: JournalEntryKind,
+        offsets: &[i64],
+    ) -> Result<u64, LogError> {
         if kind.is_synced() {
             self.require_synced_checkpoint();
         }
@@ -430,7 +441,7 @@ impl LogDir {
         let (path, generation, file) = {
             let mut journal = self.journal.lock();
             let path = journal.path();
-            let appended = journal.append(&*self.disk, partition, topic_id, kind, offset);
+            let appended = journal.append(&*self.disk, partition, topic_id, kind, offsets);
             let file = appended.map_err(|source| self.write_failed("write the journal", &path, source))?;
             if kind == JournalEntryKind::Delete {
                 // Set this under the journal's lock, so that `start_journal` knows that this journal must be synced.
@@ -445,21 +456,24 @@ impl LogDir {
         Ok(generation)
     }
 
-    /// Durably journals that a log has synced segments with these offsets, as if each was swapped in by the cleaner.
-    /// Recovery then expects them, although no checkpoint lists them.
+    /// Durably journals that a log has synced segments with these offsets, as if the cleaner had swapped in each for
+    /// the records below the offset beside it. Recovery then expects them, although no checkpoint lists them.
     pub(crate) fn journal_segments(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
-        segments: impl IntoIterator<Item = Range<i64>>,
+        segments: impl IntoIterator<Item = (Range<i64>, i64)>,
     ) -> Result<(), LogError> {
         self.require_synced_checkpoint();
         self.mark_changed();
         let mut journal = self.journal.lock();
         let (path, mut file) = (journal.path(), None);
-        for Range { start, end } in segments {
-            for (kind, offset) in [(JournalEntryKind::Clean, end), (JournalEntryKind::Cleaned, start)] {
-                let appended = journal.append(&*self.disk, partition, topic_id, kind, offset);
+        for (Range { start, end }, replaced_end) in segments {
+            let cleaned = [start, end];
+            for (kind, offsets) in
+                [(JournalEntryKind::Clean, &[replaced_end][..]), (JournalEntryKind::Cleaned, &cleaned)]
+            {
+                let appended = journal.append(&*self.disk, partition, topic_id, kind, offsets);
                 file =
                     Some(appended.map_err(|source| self.write_failed("write the journal", &path, source))?);
             }
@@ -478,7 +492,7 @@ impl LogDir {
         let mut journal = self.journal.lock();
         let path = journal.path();
         for entry in journal_entries {
-            let written = journal.append(&*self.disk, partition, entry.topic_id, entry.kind, entry.offset);
+            let written = journal.append(&*self.disk, partition, entry.topic_id, entry.kind, &[entry.offset]);
             written.map_err(|source| self.write_failed("write the journal", &path, source))?;
         }
         Ok(())

@@ -54,6 +54,9 @@ pub(crate) enum JournalEntryKind {
     /// The swap that the last [`Clean`](Self::Clean) entry announced is complete, and the new segment starts at this
     /// entry's offset. Between the two entries, recovery cannot know which segments to expect. The pair also lists a
     /// synced segment that the checkpoint lacks.
+    ///
+    /// A second entry of this kind follows at once, with the offset after the segment's last batch. Without it, a
+    /// shortened file would look like one whose last records compaction has removed. 0.6.0 ignores that entry.
     Cleaned = 7,
 }
 
@@ -146,24 +149,28 @@ impl Journal {
         self.file.as_ref().map_or(Ok(()), |file| self.reservation.release(&**file, self.len_bytes, u64::MAX))
     }
 
-    /// Appends an entry and returns the file. The caller syncs the file if the entry must survive a power loss.
+    /// Appends an entry for each offset, and returns the file. The caller syncs it if they must survive a power loss.
     pub(crate) fn append(
         &mut self,
         disk: &dyn Disk,
         partition: &TopicPartition,
         topic_id: TopicId,
         kind: JournalEntryKind,
-        offset: i64,
+        offsets: &[i64],
     ) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.open(disk)?;
-        let mut entry = vec![kind as u8];
-        put_i64(&mut entry, offset);
-        put_u128(&mut entry, topic_id.0);
-        put_str(&mut entry, &partition.to_string());
-        let crc = chronik_types::crc32c(&entry);
-        put_u32(&mut entry, crc);
-        file.write_all_at(&entry, self.len_bytes)?;
-        self.len_bytes += entry.len() as u64;
+        let encode = |&offset: &i64| {
+            let mut entry = vec![kind as u8];
+            put_i64(&mut entry, offset);
+            put_u128(&mut entry, topic_id.0);
+            put_str(&mut entry, &partition.to_string());
+            let crc = chronik_types::crc32c(&entry);
+            put_u32(&mut entry, crc);
+            entry
+        };
+        let entries: Vec<u8> = offsets.iter().flat_map(encode).collect();
+        file.write_all_at(&entries, self.len_bytes)?;
+        self.len_bytes += entries.len() as u64;
         Ok(file)
     }
 

@@ -9,7 +9,7 @@
 //! | 4. Switch readers to the `.swap` files | completes the swap |
 //! | 5. Rename the old files for deletion | completes the swap |
 //! | 6. Give the indexes, then the data file, their final names | uses the new segment |
-//! | 7. Journal the base offset of the new segment | expects the new segment to exist |
+//! | 7. Journal the offsets of the new segment | expects the new segment to be complete |
 //!
 //! The directory is synced after each rename that a later one depends on. Only `segments_lock` is held during disk I/O,
 //! so appends and reads do not wait.
@@ -43,7 +43,7 @@ impl Log {
         if find(&self.view.lock(), truncation_count, replaced).is_none() {
             return Ok(false);
         }
-        let base_offset = cleaned.base_offset;
+        let (base_offset, next_offset) = (cleaned.base_offset, cleaned.next_offset);
         self.write_journal_entry(JournalEntryKind::Clean, end_offset)?;
         self.rename_to_swap(base_offset)?;
         // The swap is now committed: after a crash, recovery completes it.
@@ -75,8 +75,15 @@ impl Log {
             }
         }
         drop(writer);
-        match self.write_journal_entry(JournalEntryKind::Cleaned, base_offset) {
-            // Without this entry, recovery merely cannot detect a lost segment until the next checkpoint.
+        self.mark_changed();
+        let offsets = [base_offset, next_offset];
+        match self.dir.write_journal_entries(
+            &self.partition,
+            self.topic_id(),
+            JournalEntryKind::Cleaned,
+            &offsets,
+        ) {
+            // Without these entries, recovery merely cannot detect a lost segment until the next checkpoint.
             Ok(_) | Err(LogError::DiskFull { .. }) => Ok(true),
             Err(error) => Err(error),
         }
@@ -97,7 +104,7 @@ impl Log {
         }
         self.ensure_topic_id_durable()?;
         self.mark_changed();
-        let offsets = std::iter::once(segment.base_offset..segment.next_offset);
+        let offsets = std::iter::once((segment.base_offset..segment.next_offset, segment.next_offset));
         match self.dir.journal_segments(&self.partition, self.topic_id(), offsets) {
             Ok(()) | Err(LogError::DiskFull { .. }) => Ok(()),
             Err(error) => Err(error),

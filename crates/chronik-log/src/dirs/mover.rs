@@ -272,12 +272,13 @@ fn publish(copy: &LogCopy) -> Result<(), LogError> {
     target.write_journal_entry(&log.partition, log.topic_id(), JournalEntryKind::LogStart, start)?;
     let mut segments: Vec<_> = {
         let view = log.view.lock();
-        view.segments.iter().filter(|it| 0 < it.size_bytes).map(|it| it.base_offset..it.next_offset).collect()
+        let segments = view.segments.iter().filter(|it| 0 < it.size_bytes);
+        segments.map(|it| (it.base_offset..it.next_offset, it.next_offset)).collect()
     };
     // Both branches sync the journal.
     let end = log.log_end_offset().get();
-    if let Some(last) = segments.last_mut() {
-        last.end = end;
+    if let Some((_, replaced_end)) = segments.last_mut() {
+        *replaced_end = end;
         target.journal_segments(&log.partition, log.topic_id(), segments)?;
     } else {
         target.write_journal_entry(&log.partition, log.topic_id(), JournalEntryKind::Clean, end)?;

@@ -83,7 +83,7 @@ impl Recovery<'_> {
     fn segments_still_expected(&self) -> BTreeSet<i64> {
         let start = self.known_start();
         let expected = self.expected_segments().into_iter();
-        expected.filter(|(_, next_offset)| start < *next_offset).map(|(base_offset, _)| base_offset).collect()
+        expected.filter(|(_, segment)| start < segment.end).map(|(base_offset, _)| base_offset).collect()
     }
 
     /// Frees the space of a deleted segment but keeps the empty file until the deletion is recorded elsewhere. This

@@ -17,6 +17,15 @@ use crate::segment::Segment;
 use crate::{LogError, LostTail, holes, names};
 use chronik_types::{LeaderEpoch, Offset, TopicId};
 
+/// A segment that the checkpoint or the journal lists.
+#[derive(Clone, Copy)]
+pub(super) struct ExpectedSegment {
+    /// The end of the offsets that it stands for. Compaction may have removed the last of them.
+    pub(super) end: i64,
+    /// The offset after its last batch, or its base offset if the journal lacks that.
+    stored_end: i64,
+}
+
 impl Recovery<'_> {
     /// Returns and persists the log's holes: those that this recovery found, and unresolved ones from earlier
     /// recoveries. All are kept, because the leader's log start offset may explain the first one but not the others.
@@ -31,6 +40,7 @@ impl Recovery<'_> {
             self.hole_file.as_deref().map(|contents| holes::parse(contents).unwrap_or_else(anywhere));
         let mut recorded: BTreeSet<i64> = recorded.into_iter().flatten().collect();
         recorded.extend(self.checkpointed_holes(segments));
+        self.find_shortened_cleaned(segments);
         let mut found = std::mem::take(&mut self.lost_from);
         let mut missing: BTreeSet<i64> = self.missing_segments(segments).into_iter().collect();
         missing.extend(self.missing_indexed_segments(segments));
@@ -156,6 +166,22 @@ impl Recovery<'_> {
         }
     }
 
+    /// Does the same for the closed segments that were synced for a cleaning since the checkpoint.
+    fn find_shortened_cleaned(&mut self, segments: &[Segment]) {
+        let (expected, cleaned_end) = (self.expected_segments(), self.cleaned_end());
+        let closed = segments.split_last().map_or_default(|(_, closed)| closed);
+        for found in closed.iter().take_while(|it| it.base_offset < cleaned_end) {
+            if let Some(&ExpectedSegment { stored_end, .. }) = expected.get(&found.base_offset)
+                && found.next_offset.max(self.known_start()) < stored_end
+            {
+                self.warn(found.base_offset, names::LOG, "the segment has lost its last batches");
+                self.dir.shared.report_data_loss();
+                self.dir.mark_changed();
+                self.record_hole(found.next_offset, stored_end);
+            }
+        }
+    }
+
     /// Records a hole at `offset`, after which the log resumes at `next` or later. The hole is clamped to the log start
     /// offset. Earlier records are deleted anyway, and a hole there would be mistaken for a prefix that the leader has
     /// deleted too.
@@ -225,8 +251,8 @@ impl Recovery<'_> {
     fn missing_segments(&self, segments: &[Segment]) -> Vec<i64> {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Vec::new() };
         let start = self.known_start();
-        let expected = self.expected_segments().into_iter().filter(|&(base_offset, next_offset)| {
-            start < next_offset
+        let expected = self.expected_segments().into_iter().filter(|&(base_offset, segment)| {
+            start < segment.end
                 && base_offset < last.base_offset
                 && !(base_offset < first.base_offset && self.deleted.contains(&base_offset))
         });
@@ -259,22 +285,26 @@ impl Recovery<'_> {
             .collect()
     }
 
-    /// The segments that the log should have according to the checkpoint and journal, as a map from base offset to next
-    /// offset. Empty segments are omitted, because they may be missing. Without a checkpoint, the journal gives only
-    /// the cleaned segments, and other losses show as offset gaps.
-    pub(super) fn expected_segments(&self) -> BTreeMap<i64, i64> {
+    /// The segments that the log should have according to the checkpoint and journal, by base offset. Empty segments
+    /// are omitted, because they may be missing. Without a checkpoint, the journal gives only the cleaned segments, and
+    /// other losses show as offset gaps.
+    pub(super) fn expected_segments(&self) -> BTreeMap<i64, ExpectedSegment> {
         let checkpoint = self.prior.checkpoint.as_ref();
         let known = checkpoint.into_iter().flat_map(|checkpoint| &checkpoint.segments);
         let known = known.filter(|known| known.size_bytes > 0);
-        let mut expected: BTreeMap<i64, i64> =
-            known.map(|known| (known.base_offset, known.next_offset)).collect();
+        let mut expected: BTreeMap<_, _> = known
+            .map(|it| (it.base_offset, ExpectedSegment { end: it.next_offset, stored_end: it.next_offset }))
+            .collect();
         // The end offset of a swap that was announced but is not known to be complete.
         let mut announced = None;
+        // The base offset of the segment whose swap the previous entry has completed.
+        let mut completed = None;
         let mut unknown_below = i64::MIN;
         // An earlier topic with this name may have left entries.
         let is_other_topic =
             |id: TopicId| id != TopicId::ZERO && self.topic_id != TopicId::ZERO && id != self.topic_id;
         for entry in self.prior.journal_entries.iter().filter(|entry| !is_other_topic(entry.topic_id)) {
+            let previous = completed.take();
             match entry.kind {
                 JournalEntryKind::Clean => {
                     let before = announced.replace(entry.offset);
@@ -283,10 +313,15 @@ impl Recovery<'_> {
                 JournalEntryKind::Cleaned => {
                     if let Some(end) = announced.take() {
                         expected.retain(|base_offset, _| !(entry.offset..end).contains(base_offset));
-                        expected.insert(entry.offset, end);
+                        expected.insert(entry.offset, ExpectedSegment { end, stored_end: entry.offset });
+                        completed = Some(entry.offset);
+                    } else if let Some(segment) =
+                        previous.and_then(|base_offset| expected.get_mut(&base_offset))
+                    {
+                        segment.stored_end = entry.offset;
                     }
                 }
-                JournalEntryKind::Truncate => expected.retain(|_, next_offset| *next_offset <= entry.offset),
+                JournalEntryKind::Truncate => expected.retain(|_, segment| segment.end <= entry.offset),
                 JournalEntryKind::TruncateFully => expected.clear(),
                 JournalEntryKind::Append | JournalEntryKind::LogStart | JournalEntryKind::Delete => {}
             }

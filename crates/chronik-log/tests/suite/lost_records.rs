@@ -530,6 +530,29 @@ fn a_cleaned_segment_lost_before_the_first_checkpoint_is_detected() {
     }
 }
 
+/// The file ends at a batch boundary, so only the journal or the checkpoint shows that compaction did not leave the gap.
+#[test]
+fn a_cleaned_segment_that_loses_whole_batches_before_the_next_checkpoint_has_a_hole() {
+    for (checkpoint, has_unique_keys) in [(false, false), (false, true), (true, false)] {
+        for kept_count in [None, Some(0), Some(1)] {
+            let node = cleaned_after(checkpoint, has_unique_keys);
+            let (base, disk) = (bases(&node.disk)[1], node.disk.clone());
+            drop(node);
+            disk.crash(Crash::Process);
+            let bytes = disk.read_file(&segment(base, "log")).unwrap();
+            let hole = kept_count.map(|count| {
+                let kept: Vec<_> = BatchIter::new(&bytes).take(count).map(Result::unwrap).collect();
+                let len_bytes = kept.iter().map(|it| it.bytes.len() as u64).sum();
+                disk.open(&segment(base, "log"), OpenMode::ReadWrite).unwrap().truncate(len_bytes).unwrap();
+                // Each batch has one record.
+                Offset(kept.last().map_or(base, |it| it.header.base_offset.get() + 1))
+            });
+            let node = Node::on(disk, compacted_config(), "boot-1");
+            assert_eq!((node.log().hole(), node.manager.has_lost_records()), (hole, hole.is_some()));
+        }
+    }
+}
+
 /// Kills a node whose checkpoint is older than its compacted log, and removes these files of the second segment.
 fn assert_unlisted_loss_is_detected(is_cleaned: bool, extensions: &[&str]) {
     let earlier = Node::new(compacted_config());
