@@ -142,6 +142,8 @@ def test_every_metric_in_the_dashboard_alerts_and_manual_is_served(cluster: Clus
             named -= {"kafka_exporter", "kafka_error", "kafka_value"}
             # test_link_alerts.py covers the metrics that only a cluster with a link has.
             named = {it for it in named if not it.startswith("chronik_link_")}
+            # This appears with the first request that lacks an ACL, and this cluster has no ACLs.
+            named -= {"chronik_authorization_would_deny_total"}
             # Only a node in a limited cgroup has these.
             named -= {"chronik_memory_limit_bytes", "chronik_threads_limit"}
             expect(f"metrics in {page.name} that no node serves", sorted(named - served), [])
