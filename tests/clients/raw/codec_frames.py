@@ -150,7 +150,7 @@ def gzip_cases() -> Iterator[Case]:
     yield "too many records in a second member", whole + whole, False
     yield "garbage after the member", whole + b"garbage garbage garbage garbage", True
     yield "one more byte after the member", whole + b"\x1f", True
-    yield "half a member after the member", whole + gzip(b"")[:10], True
+    yield "half a member after the member", whole + gzip(b"")[:10], False
     yield "half a header after the member", whole + gzip(b"")[:9], True
     yield "most of a member after the member", whole + gzip(b"")[:19], False
     yield "a damaged member after the member", whole + gzip(b"", crc=1), False

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::io::{self, Read, Write};
 
 use super::gzip::{self, GzipReader};
-use super::lz4::{self, Lz4Reader, Lz4Source};
+use super::lz4::{self, Lz4Reader};
 use super::scratch::Scratch;
 use super::snappy::{self, SnappyReader};
 use super::zstd::{self, ZstdReader};
@@ -159,6 +159,15 @@ pub(super) struct Inflate<'a> {
     bytes_max: usize,
 }
 
+/// The origin of a stream, which determines how strictly it is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A producer sent it, so Kafka's consumers must be able to read it.
+    Produced,
+    /// It is already in a log.
+    Stored,
+}
+
 enum Reader<'a> {
     Plain(&'a [u8]),
     Gzip(Box<GzipReader<'a>>),
@@ -170,7 +179,7 @@ enum Reader<'a> {
 impl<'a> Inflate<'a> {
     /// Creates a decompressor for a batch that is already in a log.
     pub(super) fn stored(codec: Compression, input: &'a [u8], bytes_max: usize) -> Result<Self, BatchError> {
-        Self::new(codec, input, bytes_max, Lz4Source::Stored)
+        Self::new(codec, input, bytes_max, Source::Stored)
     }
 
     /// Creates a decompressor for a batch from a producer. It accepts only streams that Kafka's consumers can read.
@@ -179,19 +188,19 @@ impl<'a> Inflate<'a> {
         input: &'a [u8],
         bytes_max: usize,
     ) -> Result<Self, BatchError> {
-        Self::new(codec, input, bytes_max, Lz4Source::Produced)
+        Self::new(codec, input, bytes_max, Source::Produced)
     }
 
     fn new(
         codec: Compression,
         input: &'a [u8],
         bytes_max: usize,
-        source: Lz4Source,
+        source: Source,
     ) -> Result<Self, BatchError> {
         DECOMPRESSION_COUNT.set(DECOMPRESSION_COUNT.get().wrapping_add(1));
         let reader = match codec {
             Compression::None => Reader::Plain(input),
-            Compression::Gzip => Reader::Gzip(Box::new(GzipReader::new(input)?)),
+            Compression::Gzip => Reader::Gzip(Box::new(GzipReader::new(input, source)?)),
             Compression::Snappy => Reader::Snappy(Box::new(SnappyReader::new(input, bytes_max))),
             Compression::Lz4 => Reader::Lz4(Box::new(Lz4Reader::new(input, source)?)),
             Compression::Zstd => Reader::Zstd(ZstdReader::new(input)?),

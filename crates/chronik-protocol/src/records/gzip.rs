@@ -1,7 +1,7 @@
 //! Writes gzip, and decompresses it with the same rules as Java's `GZIPInputStream`, which Kafka's consumers use.
 //!
-//! Members may be concatenated. Trailing data that is not a member is ignored. So is any trailing data of up to 18
-//! bytes, which is too short to be a member.
+//! Members may be concatenated. Trailing data that does not begin with a member's header is ignored. Java 17 also
+//! ignores up to 18 bytes that do, but Java 25 fails there, so only a stored batch may have them.
 
 use std::cell::Cell;
 use std::io;
@@ -9,6 +9,7 @@ use std::io;
 use flate2::{Compress, Compression, Crc, Decompress, FlushCompress, FlushDecompress, Status};
 
 use super::BatchError;
+use super::compression::Source;
 use super::scratch::Scratch;
 
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -21,7 +22,7 @@ const HAS_COMMENT: u8 = 16;
 const HEADER: [u8; 10] = [0x1f, 0x8b, DEFLATE, 0, 0, 0, 0, 0, 0, 0xff];
 /// The encoder's output is collected in pieces of this size.
 const OUTPUT_BYTES: usize = 64 * 1024;
-/// Trailing data up to this length is ignored without being parsed.
+/// Trailing data of a stored batch is ignored up to this length, without being parsed.
 const IGNORED_BYTES: usize = 18;
 
 const CORRUPT: BatchError = BatchError::Decompression("the gzip stream is corrupt or truncated");
@@ -59,6 +60,7 @@ pub(super) fn compress(level: Compression, input: &[u8], out: &mut Vec<u8>) -> i
 
 /// Decompresses concatenated gzip members.
 pub(super) struct GzipReader<'a> {
+    source: Source,
     rest: &'a [u8],
     /// Returns to the thread's cache after the last member.
     inflater: Option<Decompress>,
@@ -67,10 +69,10 @@ pub(super) struct GzipReader<'a> {
 }
 
 impl<'a> GzipReader<'a> {
-    pub(super) fn new(input: &'a [u8]) -> Result<Self, BatchError> {
+    pub(super) fn new(input: &'a [u8], source: Source) -> Result<Self, BatchError> {
         let rest = skip_header(input).ok_or(CORRUPT)?;
         let inflater = CACHED_DECODER.take().unwrap_or_else(|| Decompress::new(false));
-        Ok(Self { rest, inflater: Some(inflater), checksum: Crc::new() })
+        Ok(Self { source, rest, inflater: Some(inflater), checksum: Crc::new() })
     }
 
     /// Reads into `target`. Returns 0 only at the end of the last member.
@@ -108,7 +110,7 @@ impl<'a> GzipReader<'a> {
         if (u32::from_le_bytes(checksum), u32::from_le_bytes(length)) != found {
             return Err(BatchError::Decompression("the gzip stream has a wrong checksum or length"));
         }
-        match skip_header(rest).filter(|_| IGNORED_BYTES < rest.len()) {
+        match skip_header(rest).filter(|_| self.source == Source::Produced || IGNORED_BYTES < rest.len()) {
             Some(rest) => {
                 self.rest = rest;
                 self.checksum.reset();
@@ -146,4 +148,20 @@ fn skip_header(member: &[u8]) -> Option<&[u8]> {
         rest = after;
     }
     Some(rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn header_without_a_member_is_ignored_only_in_a_stored_batch() {
+        let mut bytes = Vec::new();
+        compress(Compression::fast(), b"records", &mut bytes).unwrap();
+        bytes.extend(HEADER);
+        for (source, end) in [(Source::Stored, Ok(0)), (Source::Produced, Err(CORRUPT))] {
+            let (mut reader, mut target) = (GzipReader::new(&bytes, source).unwrap(), [0; 100]);
+            assert_eq!((reader.read(&mut target), reader.read(&mut target)), (Ok(7), end));
+        }
+    }
 }

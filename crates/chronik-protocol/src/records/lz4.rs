@@ -19,6 +19,7 @@ use lz4_flex::block::DecompressError;
 use twox_hash::XxHash32;
 
 use super::BatchError;
+use super::compression::Source;
 use super::scratch::Scratch;
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
@@ -53,18 +54,9 @@ pub(super) fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// The origin of the frames, which determines how strictly they are checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lz4Source {
-    /// A producer sent the frames, so they must pass Kafka's checks.
-    Produced,
-    /// The frames are already in a log.
-    Stored,
-}
-
 /// Decompresses a single produced frame, or concatenated stored frames until the input ends.
 pub(super) struct Lz4Reader<'a> {
-    source: Lz4Source,
+    source: Source,
     rest: &'a [u8],
     /// The current frame; `None` before the first frame and after an end mark.
     frame: Option<Frame>,
@@ -82,7 +74,7 @@ struct Frame {
 }
 
 impl<'a> Lz4Reader<'a> {
-    pub(super) fn new(input: &'a [u8], source: Lz4Source) -> Result<Self, BatchError> {
+    pub(super) fn new(input: &'a [u8], source: Source) -> Result<Self, BatchError> {
         // Even empty content is compressed to a frame.
         if input.is_empty() {
             return Err(CORRUPT);
@@ -147,7 +139,7 @@ impl<'a> Lz4Reader<'a> {
             block_checksums: flags & 0b1_0000 != 0,
             content_checksum: flags & 0b100 != 0,
         };
-        if self.source == Lz4Source::Produced {
+        if self.source == Source::Produced {
             if frame.linked_blocks {
                 return Err(BatchError::Decompression(
                     "the lz4 frame has linked blocks, which Kafka consumers cannot read",
@@ -183,8 +175,7 @@ impl<'a> Lz4Reader<'a> {
         let block = self.take(length)?;
         if frame.block_checksums {
             let &checksum = self.take(4)?.first_chunk().ok_or(CORRUPT)?;
-            if self.source == Lz4Source::Produced
-                && u32::from_le_bytes(checksum) != XxHash32::oneshot(0, block)
+            if self.source == Source::Produced && u32::from_le_bytes(checksum) != XxHash32::oneshot(0, block)
             {
                 return Err(BatchError::Decompression("the lz4 frame has a block with a wrong checksum"));
             }
@@ -205,7 +196,7 @@ impl<'a> Lz4Reader<'a> {
         let written = self.decompress_block(block, frame.block_bytes_max);
         self.output.resize(self.consumed.saturating_add(written.unwrap_or(0)));
         let written = written?;
-        if self.source == Lz4Source::Produced {
+        if self.source == Source::Produced {
             let decoded = self.output.get(self.consumed..).unwrap_or_default();
             if may_end_early(block, decoded) && ends_early(block) {
                 return Err(CORRUPT);
@@ -239,7 +230,7 @@ impl<'a> Lz4Reader<'a> {
 
     fn end_frame(&mut self) {
         self.frame = None;
-        if self.source == Lz4Source::Produced {
+        if self.source == Source::Produced {
             self.rest = &[];
         }
     }
