@@ -66,10 +66,10 @@ impl Checkpointed {
         }
     }
 
-    /// Whether the checkpoint is known to list records of the segment with this base offset.
-    pub(crate) fn lists(&self, view: &View, base_offset: i64) -> bool {
+    /// Whether the checkpoint is known to list all records below this offset.
+    pub(crate) fn lists(&self, view: &View, end_offset: i64) -> bool {
         let (_, truncation_count, _) = self.segments_version;
-        truncation_count == view.truncation_count && base_offset < self.end_offset
+        truncation_count == view.truncation_count && end_offset <= self.end_offset
     }
 }
 

@@ -89,15 +89,15 @@ impl Log {
         }
     }
 
-    /// Journals a segment that its first cleaning has left unchanged, unless the checkpoint lists it. Recovery would
-    /// otherwise take its loss for a gap that compaction has left.
+    /// Journals a segment that its first cleaning has left unchanged, unless the checkpoint lists all of it.
+    /// Recovery would otherwise take its loss for a gap that compaction has left.
     pub(super) fn journal_unchanged(&self, truncation_count: u64, segment: &Segment) -> Result<(), LogError> {
         let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
         let is_unlisted = {
             let (writer, view) = (self.writer.lock(), self.view.lock());
             find(&view, truncation_count, std::slice::from_ref(segment)).is_some()
-                && !writer.checkpointed.lists(&view, segment.base_offset)
+                && !writer.checkpointed.lists(&view, segment.next_offset)
         };
         if !is_unlisted || segment.size_bytes == 0 {
             return Ok(());

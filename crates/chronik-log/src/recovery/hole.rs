@@ -168,10 +168,12 @@ impl Recovery<'_> {
 
     /// Does the same for the closed segments that were synced for a cleaning since the checkpoint.
     fn find_shortened_cleaned(&mut self, segments: &[Segment]) {
-        let (expected, cleaned_end) = (self.expected_segments(), self.cleaned_end());
-        let closed = segments.split_last().map_or_default(|(_, closed)| closed);
-        for found in closed.iter().take_while(|it| it.base_offset < cleaned_end) {
-            if let Some(&ExpectedSegment { stored_end, .. }) = expected.get(&found.base_offset)
+        let ((listed, incomplete), cleaned_end) = (self.listed_segments(), self.cleaned_end());
+        for [found, next] in segments.array_windows().take_while(|[it, _]| it.base_offset < cleaned_end) {
+            // A swap results in one segment, which is the last below the swap's end.
+            let may_be_new = incomplete.iter().any(|&end| found.base_offset < end && end <= next.base_offset);
+            if let Some(&ExpectedSegment { stored_end, .. }) = listed.get(&found.base_offset)
+                && !may_be_new
                 && found.next_offset.max(self.known_start()) < stored_end
             {
                 self.warn(found.base_offset, names::LOG, "the segment has lost its last batches");
@@ -289,6 +291,12 @@ impl Recovery<'_> {
     /// are omitted, because they may be missing. Without a checkpoint, the journal gives only the cleaned segments, and
     /// other losses show as offset gaps.
     pub(super) fn expected_segments(&self) -> BTreeMap<i64, ExpectedSegment> {
+        let (mut listed, incomplete) = self.listed_segments();
+        listed.split_off(&incomplete.into_iter().max().unwrap_or(i64::MIN))
+    }
+
+    /// The same, including those that a swap may have replaced, and the end offsets of such swaps.
+    fn listed_segments(&self) -> (BTreeMap<i64, ExpectedSegment>, Vec<i64>) {
         let checkpoint = self.prior.checkpoint.as_ref();
         let known = checkpoint.into_iter().flat_map(|checkpoint| &checkpoint.segments);
         let known = known.filter(|known| known.size_bytes > 0);
@@ -299,17 +307,14 @@ impl Recovery<'_> {
         let mut announced = None;
         // The base offset of the segment whose swap the previous entry has completed.
         let mut completed = None;
-        let mut unknown_below = i64::MIN;
+        let mut incomplete = Vec::new();
         // An earlier topic with this name may have left entries.
         let is_other_topic =
             |id: TopicId| id != TopicId::ZERO && self.topic_id != TopicId::ZERO && id != self.topic_id;
         for entry in self.prior.journal_entries.iter().filter(|entry| !is_other_topic(entry.topic_id)) {
             let previous = completed.take();
             match entry.kind {
-                JournalEntryKind::Clean => {
-                    let before = announced.replace(entry.offset);
-                    unknown_below = unknown_below.max(before.unwrap_or(i64::MIN));
-                }
+                JournalEntryKind::Clean => incomplete.extend(announced.replace(entry.offset)),
                 JournalEntryKind::Cleaned => {
                     if let Some(end) = announced.take() {
                         expected.retain(|base_offset, _| !(entry.offset..end).contains(base_offset));
@@ -321,12 +326,18 @@ impl Recovery<'_> {
                         segment.stored_end = entry.offset;
                     }
                 }
-                JournalEntryKind::Truncate => expected.retain(|_, segment| segment.end <= entry.offset),
+                JournalEntryKind::Truncate => expected.retain(|&base_offset, segment| {
+                    let has_batches = base_offset < segment.stored_end;
+                    let is_intact =
+                        entry.offset >= if has_batches { segment.stored_end } else { segment.end };
+                    segment.end = segment.end.min(entry.offset);
+                    is_intact
+                }),
                 JournalEntryKind::TruncateFully => expected.clear(),
                 JournalEntryKind::Append | JournalEntryKind::LogStart | JournalEntryKind::Delete => {}
             }
         }
-        unknown_below = unknown_below.max(announced.unwrap_or(i64::MIN));
-        expected.split_off(&unknown_below)
+        incomplete.extend(announced);
+        (expected, incomplete)
     }
 }

@@ -457,13 +457,14 @@ fn compacted_config() -> LogConfig {
 }
 
 fn append_keys(log: &Log, has_unique_keys: bool) {
-    for at in 0..40_i64 {
+    let start = log.log_end_offset().get();
+    for at in start..start + 40 {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         let key = format!("{}", if has_unique_keys || at % 2 == 0 { at } else { 1 });
         builder.append(TimestampMs(0), Some(key.as_bytes()), Some(b"some value"), &[]).unwrap();
         log.append(now_at(0), builder.finish().unwrap(), AppendOrigin::Client, LeaderEpoch(0)).unwrap();
     }
-    log.set_high_watermark(Offset(40));
+    log.set_high_watermark(log.log_end_offset());
     log.sync().unwrap();
 }
 
@@ -551,6 +552,44 @@ fn a_cleaned_segment_that_loses_whole_batches_before_the_next_checkpoint_has_a_h
             assert_eq!((node.log().hole(), node.manager.has_lost_records()), (hole, hole.is_some()));
         }
     }
+}
+
+/// Kills a node, and removes the last batch of a segment.
+fn assert_lost_batch_is_a_hole(node: Node, base: i64) {
+    let disk = node.disk.clone();
+    drop(node);
+    disk.clear_faults();
+    disk.crash(Crash::Process);
+    let bytes = disk.read_file(&segment(base, "log")).unwrap();
+    let batches: Vec<_> = BatchIter::new(&bytes).map(Result::unwrap).collect();
+    let [.., kept, lost] = &batches[..] else { panic!("the segment is too short") };
+    let file = disk.open(&segment(base, "log"), OpenMode::ReadWrite).unwrap();
+    file.truncate((bytes.len() - lost.bytes.len()) as u64).unwrap();
+    let node = Node::on(disk, compacted_config(), "boot-1");
+    assert_eq!(node.log().hole(), Some(Offset(kept.header.base_offset.get() + 1)));
+}
+
+#[test]
+fn an_unchanged_segment_that_has_grown_since_the_checkpoint_has_a_hole_if_it_loses_a_batch() {
+    let node = Node::new(compacted_config());
+    append_keys(&node.log(), true);
+    node.manager.maintain(now_at(10_000));
+    let active = *bases(&node.disk).last().unwrap();
+    append_keys(&node.log(), true);
+    run_cleaner(&node);
+    assert_lost_batch_is_a_hole(node, active);
+}
+
+#[test]
+fn an_incomplete_swap_hides_no_loss_in_an_earlier_segment() {
+    let node = Node::new(compacted_config());
+    append_keys(&node.log(), false);
+    let last_closed = bases(&node.disk).into_iter().nth_back(1).unwrap();
+    node.disk.inject(FaultRule::always(Operation::Rename, format!("{last_closed:020}.log"), Fault::NoSpace));
+    let mut cleaner = Cleaner::new(Arc::clone(&node.manager), CleanerOptions::default()).worker();
+    while cleaner.step(now_at(10_500)) <= now_at(10_500).monotonic || cleaner.is_busy() {}
+    drop(cleaner);
+    assert_lost_batch_is_a_hole(node, 0);
 }
 
 /// Kills a node whose checkpoint is older than its compacted log, and removes these files of the second segment.
