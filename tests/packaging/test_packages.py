@@ -118,8 +118,7 @@ def test_git_install_gives_both_programs_and_names_the_commit(tmp_path: Path) ->
     prefix, target = tmp_path / "prefix", CACHE / "target-install"
     # Cargo assumes that the files of a Git checkout never change, so it would reuse the crates of another commit.
     for crate in (ROOT / "crates").iterdir():
-        for fingerprint in target.glob(f"release/.fingerprint/{crate.name}-{'?' * 16}"):
-            shutil.rmtree(fingerprint)
+        shutil.rmtree(target / "release/build" / crate.name, ignore_errors=True)
     install = [os.environ.get("CARGO", "cargo"), "install", "--locked", "--git", ROOT.as_uri(), "chronik-server"]
     options = ["--rev", commit, "--root", str(prefix), "--target-dir", str(target)]
     subprocess.run(install + options, cwd=ROOT, check=True)

@@ -80,12 +80,14 @@ def test_tests_of_one_crate_and_single_programs_need_no_second_build() -> None:
         return {name for message in cargo_messages(command) for name in message.get("filenames", ())}
 
     built = artifacts(cargo.test_build(cargo.ALL_TARGETS))
+    build_directory = cargo.TARGET / "debug/build"
+    assert any(it.startswith(f"{build_directory}/") and it.endswith(".rlib") for it in built)
     crates = sorted({path.name for path in (ROOT / "crates").iterdir()}.difference(cargo.BUILD_TIME_CRATES))
     commands = [cargo.test_build([f"--package={crate}"]) for crate in crates]
     commands += [cargo.command("build", "--locked", f"--bin={name}") for name in ("chronik-server", "chronik-sim")]
     for command in commands:
-        # Cargo links the library of a selected package to a name without a hash.
-        extra = sorted(Path(name).name for name in artifacts(command) - built if "/deps/" in name)
+        # Cargo also links the results of a selected package to names outside that directory.
+        extra = sorted(Path(it).name for it in artifacts(command) - built if it.startswith(f"{build_directory}/"))
         assert extra == [], f"{command[-1]} has other features; add what enables them to chronik-features"
 
 
