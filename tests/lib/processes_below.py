@@ -43,7 +43,7 @@ def _stat(pid: int) -> list[str]:
 
 
 def _below(parent: int) -> dict[int, str]:
-    found = {}
+    found: dict[int, str] = {}
     for pid in (int(path.name) for path in Path("/proc").glob("[0-9]*")):
         if (stat := _stat(pid)) and int(stat[PARENT]) == parent:
             found |= {pid: stat[START_TIME], **_below(pid)}
