@@ -7,6 +7,7 @@ import os
 import shutil
 from pathlib import Path
 
+import probes
 import pytest
 from cli_tool import Tool
 from disk_faults import injected
@@ -99,6 +100,8 @@ def test_status_reports_the_only_replica_that_is_shortened_after_a_kill(binary: 
         return written_s < node.checkpoint_s()
 
     with Cluster(binary, [1]) as cluster:
+        # `status` reads the loss from the metrics, and other tests can occupy all default ports.
+        probes.enable(cluster.nodes)
         cluster.start()
         topic, [node] = TrackedTopic(cluster), cluster.nodes
         topic.write(100)
