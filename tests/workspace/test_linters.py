@@ -112,8 +112,8 @@ def test_python_passes_mypy(tmp_path: Path) -> None:
 
     sources = map(with_unique_name, git_files("*.py"))
     # The client libraries are not installed in mypy's environment.
-    ignored = [f"--disable-error-code={code}" for code in ("import-not-found", "import-untyped")]
-    run(linter("mypy"), f"--cache-dir={CACHE / 'mypy'}", *ignored, *sources)
+    options = ["--config-file=tests/mypy.ini", f"--cache-dir={CACHE / 'mypy'}", "--disable-error-code=import-not-found"]
+    run(linter("mypy"), *options, *sources)
 
 
 @pytest.mark.needs("biome", "git")
