@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) synced_topics: Mutex<SyncedTopics>,
     /// See [`LogManager::use_guarantee_format`](crate::LogManager::use_guarantee_format).
     pub(crate) has_guarantee_format: AtomicBool,
+    /// See [`LogManager::use_kept_end_format`](crate::LogManager::use_kept_end_format).
+    pub(crate) has_kept_end_format: AtomicBool,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
@@ -88,6 +90,7 @@ impl Shared {
             tail_memory: Arc::new(MemoryBudget::new(options.tail_memory_bytes_max)),
             read_ahead: MemoryBudget::new(crate::reader::QUEUED_BYTES_MAX),
             has_guarantee_format: AtomicBool::new(options.has_guarantee_format),
+            has_kept_end_format: AtomicBool::new(false),
             options,
             counters: LogCounters::default(),
             producer_limits: ProducerLimits::default(),
@@ -423,34 +426,34 @@ impl LogDir {
         kind: JournalEntryKind,
         offset: i64,
     ) -> Result<u64, LogError> {
-        self.write_journal_entries(partition, topic_id, kind, &[offset])
+        self.write_journal_entries(partition, topic_id, &[(kind, offset)])
     }
 
-    /// Does the same with one entry for each offset.
+    /// Does the same for several entries, with one write and at most one sync.
     pub(crate) fn write_journal_entries(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
-        kind: JournalEntryKind,
-        offsets: &[i64],
+        entries: &[(JournalEntryKind, i64)],
     ) -> Result<u64, LogError> {
-        if kind.is_synced() {
+        let is_synced = entries.iter().any(|(kind, _)| kind.is_synced());
+        if is_synced {
             self.require_synced_checkpoint();
         }
         self.mark_changed();
         let (path, generation, file) = {
             let mut journal = self.journal.lock();
             let path = journal.path();
-            let appended = journal.append(&*self.disk, partition, topic_id, kind, offsets);
+            let appended = journal.append(&*self.disk, partition, topic_id, entries);
             let file = appended.map_err(|source| self.write_failed("write the journal", &path, source))?;
-            if kind == JournalEntryKind::Delete {
+            if entries.iter().any(|(kind, _)| *kind == JournalEntryKind::Delete) {
                 // Set this under the journal's lock, so that `start_journal` knows that this journal must be synced.
                 self.has_unsynced_renames.store(true, Ordering::Release);
             }
             (path, journal.generation(), file)
         };
         // Sync without the lock, so that other threads can write their entries.
-        if kind.is_synced() {
+        if is_synced {
             self.sync_journal(&path, &*file)?;
         }
         Ok(generation)
@@ -464,22 +467,22 @@ impl LogDir {
         topic_id: TopicId,
         segments: impl IntoIterator<Item = (Range<i64>, i64)>,
     ) -> Result<(), LogError> {
-        self.require_synced_checkpoint();
-        self.mark_changed();
-        let mut journal = self.journal.lock();
-        let (path, mut file) = (journal.path(), None);
-        for (Range { start, end }, replaced_end) in segments {
-            let cleaned = [start, end];
-            for (kind, offsets) in
-                [(JournalEntryKind::Clean, &[replaced_end][..]), (JournalEntryKind::Cleaned, &cleaned)]
-            {
-                let appended = journal.append(&*self.disk, partition, topic_id, kind, offsets);
-                file =
-                    Some(appended.map_err(|source| self.write_failed("write the journal", &path, source))?);
-            }
-        }
-        drop(journal);
-        file.map_or(Ok(()), |file| self.sync_journal(&path, &*file))
+        let entries = segments.into_iter().flat_map(|(offsets, replaced_end)| {
+            let cleaned = (JournalEntryKind::Cleaned, offsets.start);
+            self.swap_announcement(&offsets, replaced_end).chain([cleaned])
+        });
+        self.write_journal_entries(partition, topic_id, &entries.collect::<Vec<_>>()).map(drop)
+    }
+
+    /// The entries that precede a swap in which a segment with these offsets replaces the records below `replaced_end`.
+    pub(crate) fn swap_announcement(
+        &self,
+        offsets: &Range<i64>,
+        replaced_end: i64,
+    ) -> impl Iterator<Item = (JournalEntryKind, i64)> + use<> {
+        let has_end = !offsets.is_empty() && self.shared.has_kept_end_format.load(Ordering::Acquire);
+        std::iter::once((JournalEntryKind::Clean, replaced_end))
+            .chain(has_end.then_some((JournalEntryKind::KeptEnd, offsets.end)))
     }
 
     /// Copies a partition's entries from older journals before those are deleted. Call [`LogDir::sync_journal_now`]
@@ -492,7 +495,8 @@ impl LogDir {
         let mut journal = self.journal.lock();
         let path = journal.path();
         for entry in journal_entries {
-            let written = journal.append(&*self.disk, partition, entry.topic_id, entry.kind, &[entry.offset]);
+            let written =
+                journal.append(&*self.disk, partition, entry.topic_id, &[(entry.kind, entry.offset)]);
             written.map_err(|source| self.write_failed("write the journal", &path, source))?;
         }
         Ok(())

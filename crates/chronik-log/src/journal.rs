@@ -54,14 +54,14 @@ pub(crate) enum JournalEntryKind {
     /// The swap that the last [`Clean`](Self::Clean) entry announced is complete, and the new segment starts at this
     /// entry's offset. Between the two entries, recovery cannot know which segments to expect. The pair also lists a
     /// synced segment that the checkpoint lacks.
-    ///
-    /// A second entry of this kind follows at once, with the offset after the segment's last batch. Without it, a
-    /// shortened file would look like one whose last records compaction has removed. 0.6.0 ignores that entry.
     Cleaned = 7,
+    /// The offset after the last batch that the announced swap keeps. Without it, a shortened file would look like one
+    /// whose last records compaction has removed. It is written with the [`Clean`](Self::Clean) entry, from format 20.
+    KeptEnd = 8,
 }
 
 impl JournalEntryKind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Append,
         Self::Truncate,
         Self::TruncateFully,
@@ -69,12 +69,13 @@ impl JournalEntryKind {
         Self::Delete,
         Self::Clean,
         Self::Cleaned,
+        Self::KeptEnd,
     ];
 
     /// Whether the entry must always survive a power loss.
     pub(crate) const fn is_synced(self) -> bool {
         match self {
-            Self::Truncate | Self::TruncateFully | Self::Clean | Self::Cleaned => true,
+            Self::Truncate | Self::TruncateFully | Self::Clean | Self::Cleaned | Self::KeptEnd => true,
             Self::Append | Self::LogStart | Self::Delete => false,
         }
     }
@@ -149,17 +150,16 @@ impl Journal {
         self.file.as_ref().map_or(Ok(()), |file| self.reservation.release(&**file, self.len_bytes, u64::MAX))
     }
 
-    /// Appends an entry for each offset, and returns the file. The caller syncs it if they must survive a power loss.
+    /// Appends entries in one write, and returns the file. The caller syncs it if they must survive a power loss.
     pub(crate) fn append(
         &mut self,
         disk: &dyn Disk,
         partition: &TopicPartition,
         topic_id: TopicId,
-        kind: JournalEntryKind,
-        offsets: &[i64],
+        entries: &[(JournalEntryKind, i64)],
     ) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.open(disk)?;
-        let encode = |&offset: &i64| {
+        let encode = |&(kind, offset): &(JournalEntryKind, i64)| {
             let mut entry = vec![kind as u8];
             put_i64(&mut entry, offset);
             put_u128(&mut entry, topic_id.0);
@@ -168,8 +168,14 @@ impl Journal {
             put_u32(&mut entry, crc);
             entry
         };
-        let entries: Vec<u8> = offsets.iter().flat_map(encode).collect();
-        file.write_all_at(&entries, self.len_bytes)?;
+        let entries: Vec<u8> = entries.iter().flat_map(encode).collect();
+        if let Err(error) = file.write_all_at(&entries, self.len_bytes) {
+            // A shorter write would otherwise be followed by some of these entries.
+            if file.len_bytes().is_ok_and(|len_bytes| self.len_bytes < len_bytes) {
+                drop(file.truncate(self.len_bytes));
+            }
+            return Err(error);
+        }
         self.len_bytes += entries.len() as u64;
         Ok(file)
     }

@@ -790,10 +790,15 @@ impl Log {
     /// Journals a change that is about to be made to the log, and returns the journal's generation. The caller holds
     /// `writer` or `segments_lock` until the change is complete.
     pub(crate) fn write_journal_entry(&self, kind: JournalEntryKind, offset: i64) -> Result<u64, LogError> {
+        self.write_journal_entries(&[(kind, offset)])
+    }
+
+    /// Does the same with several entries.
+    pub(crate) fn write_journal_entries(&self, entries: &[(JournalEntryKind, i64)]) -> Result<u64, LogError> {
         self.ensure_topic_id_durable()?;
         // Mark first: a checkpoint that covers the entry must include the log.
         self.mark_changed();
-        self.dir.write_journal_entry(&self.partition, self.topic_id(), kind, offset)
+        self.dir.write_journal_entries(&self.partition, self.topic_id(), entries)
     }
 
     /// Journals the new log start offset, or defers the entry if the disk is full.

@@ -114,6 +114,11 @@ impl LogManager {
         self.shared.has_guarantee_format.store(true, Ordering::Release);
     }
 
+    /// Journals the end of each cleaned segment from now on. Builds without format 20 cannot read such a journal.
+    pub fn use_kept_end_format(&self) {
+        self.shared.has_kept_end_format.store(true, Ordering::Release);
+    }
+
     /// The partition's log, if there is one.
     pub fn get(&self, partition: &TopicPartition) -> Option<Arc<Log>> {
         self.logs.read().get(partition).cloned()

@@ -4,12 +4,12 @@
 //! | Step | Recovery after a crash at this step |
 //! |---|---|
 //! | 1. Write and sync the `.cleaned` files | removes them |
-//! | 2. Journal the end offset of the replaced segments | removes them |
+//! | 2. Journal the end offsets of the old segments and the new one | removes them |
 //! | 3. Rename the indexes, then the data file, to `.swap` | removes them, or completes the swap if the data file was renamed |
 //! | 4. Switch readers to the `.swap` files | completes the swap |
 //! | 5. Rename the old files for deletion | completes the swap |
 //! | 6. Give the indexes, then the data file, their final names | uses the new segment |
-//! | 7. Journal the offsets of the new segment | expects the new segment to be complete |
+//! | 7. Journal the base offset of the new segment | expects the new segment |
 //!
 //! The directory is synced after each rename that a later one depends on. Only `segments_lock` is held during disk I/O,
 //! so appends and reads do not wait.
@@ -43,8 +43,10 @@ impl Log {
         if find(&self.view.lock(), truncation_count, replaced).is_none() {
             return Ok(false);
         }
-        let (base_offset, next_offset) = (cleaned.base_offset, cleaned.next_offset);
-        self.write_journal_entry(JournalEntryKind::Clean, end_offset)?;
+        let base_offset = cleaned.base_offset;
+        let announcement: Vec<_> =
+            self.dir.swap_announcement(&(base_offset..cleaned.next_offset), end_offset).collect();
+        self.write_journal_entries(&announcement)?;
         self.rename_to_swap(base_offset)?;
         // The swap is now committed: after a crash, recovery completes it.
         {
@@ -76,14 +78,13 @@ impl Log {
         }
         drop(writer);
         self.mark_changed();
-        let offsets = [base_offset, next_offset];
-        match self.dir.write_journal_entries(
+        match self.dir.write_journal_entry(
             &self.partition,
             self.topic_id(),
             JournalEntryKind::Cleaned,
-            &offsets,
+            base_offset,
         ) {
-            // Without these entries, recovery merely cannot detect a lost segment until the next checkpoint.
+            // Without this entry, recovery merely cannot detect a lost segment until the next checkpoint.
             Ok(_) | Err(LogError::DiskFull { .. }) => Ok(true),
             Err(error) => Err(error),
         }

@@ -26,6 +26,15 @@ pub(super) struct ExpectedSegment {
     stored_end: i64,
 }
 
+/// A swap that the journal announces.
+#[derive(Clone, Copy)]
+struct Swap {
+    /// The end of the offsets that it replaces.
+    end: i64,
+    /// The offset after the last batch that it keeps, or `i64::MIN` if that is unknown. The old segments have that batch too.
+    kept_end: i64,
+}
+
 impl Recovery<'_> {
     /// Returns and persists the log's holes: those that this recovery found, and unresolved ones from earlier
     /// recoveries. All are kept, because the leader's log start offset may explain the first one but not the others.
@@ -168,12 +177,17 @@ impl Recovery<'_> {
 
     /// Does the same for the closed segments that were synced for a cleaning since the checkpoint.
     fn find_shortened_cleaned(&mut self, segments: &[Segment]) {
-        let ((listed, incomplete), cleaned_end) = (self.listed_segments(), self.cleaned_end());
+        let cleaned_end = self.cleaned_end();
+        if cleaned_end == i64::MIN {
+            return;
+        }
+        let (listed, incomplete) = self.listed_segments();
         for [found, next] in segments.array_windows().take_while(|[it, _]| it.base_offset < cleaned_end) {
-            // A swap results in one segment, which is the last below the swap's end.
-            let may_be_new = incomplete.iter().any(|&end| found.base_offset < end && end <= next.base_offset);
-            if let Some(&ExpectedSegment { stored_end, .. }) = listed.get(&found.base_offset)
-                && !may_be_new
+            // The last segment below the end of an incomplete swap is either an old one or the new one.
+            let swaps =
+                incomplete.iter().filter(|it| found.base_offset < it.end && it.end <= next.base_offset);
+            let listed_end = || Some(listed.get(&found.base_offset)?.stored_end);
+            if let Some(stored_end) = swaps.map(|it| it.kept_end).min().or_else(listed_end)
                 && found.next_offset.max(self.known_start()) < stored_end
             {
                 self.warn(found.base_offset, names::LOG, "the segment has lost its last batches");
@@ -292,48 +306,59 @@ impl Recovery<'_> {
     /// other losses show as offset gaps.
     pub(super) fn expected_segments(&self) -> BTreeMap<i64, ExpectedSegment> {
         let (mut listed, incomplete) = self.listed_segments();
-        listed.split_off(&incomplete.into_iter().max().unwrap_or(i64::MIN))
+        listed.split_off(&incomplete.iter().map(|it| it.end).max().unwrap_or(i64::MIN))
     }
 
-    /// The same, including those that a swap may have replaced, and the end offsets of such swaps.
-    fn listed_segments(&self) -> (BTreeMap<i64, ExpectedSegment>, Vec<i64>) {
+    /// The same, including those that a swap may have replaced, and those swaps.
+    fn listed_segments(&self) -> (BTreeMap<i64, ExpectedSegment>, Vec<Swap>) {
         let checkpoint = self.prior.checkpoint.as_ref();
         let known = checkpoint.into_iter().flat_map(|checkpoint| &checkpoint.segments);
         let known = known.filter(|known| known.size_bytes > 0);
         let mut expected: BTreeMap<_, _> = known
             .map(|it| (it.base_offset, ExpectedSegment { end: it.next_offset, stored_end: it.next_offset }))
             .collect();
-        // The end offset of a swap that was announced but is not known to be complete.
-        let mut announced = None;
-        // The base offset of the segment whose swap the previous entry has completed.
-        let mut completed = None;
-        let mut incomplete = Vec::new();
+        // The swap that was announced last, unless it is known to be complete.
+        let mut announced: Option<Swap> = None;
+        let mut incomplete: Vec<Swap> = Vec::new();
         // An earlier topic with this name may have left entries.
         let is_other_topic =
             |id: TopicId| id != TopicId::ZERO && self.topic_id != TopicId::ZERO && id != self.topic_id;
         for entry in self.prior.journal_entries.iter().filter(|entry| !is_other_topic(entry.topic_id)) {
-            let previous = completed.take();
             match entry.kind {
-                JournalEntryKind::Clean => incomplete.extend(announced.replace(entry.offset)),
+                JournalEntryKind::Clean => {
+                    incomplete.extend(announced.replace(Swap { end: entry.offset, kept_end: i64::MIN }));
+                }
+                JournalEntryKind::KeptEnd => {
+                    announced = announced.map(|it| Swap { kept_end: entry.offset, ..it })
+                }
                 JournalEntryKind::Cleaned => {
-                    if let Some(end) = announced.take() {
+                    if let Some(Swap { end, kept_end }) = announced.take() {
                         expected.retain(|base_offset, _| !(entry.offset..end).contains(base_offset));
-                        expected.insert(entry.offset, ExpectedSegment { end, stored_end: entry.offset });
-                        completed = Some(entry.offset);
-                    } else if let Some(segment) =
-                        previous.and_then(|base_offset| expected.get_mut(&base_offset))
-                    {
-                        segment.stored_end = entry.offset;
+                        let stored_end = kept_end.max(entry.offset);
+                        expected.insert(entry.offset, ExpectedSegment { end, stored_end });
+                        for swap in incomplete.iter_mut().filter(|it| entry.offset < it.end && it.end <= end)
+                        {
+                            swap.kept_end = kept_end;
+                        }
                     }
                 }
-                JournalEntryKind::Truncate => expected.retain(|&base_offset, segment| {
-                    let has_batches = base_offset < segment.stored_end;
-                    let is_intact =
-                        entry.offset >= if has_batches { segment.stored_end } else { segment.end };
-                    segment.end = segment.end.min(entry.offset);
-                    is_intact
-                }),
-                JournalEntryKind::TruncateFully => expected.clear(),
+                JournalEntryKind::Truncate => {
+                    expected.retain(|&base_offset, segment| {
+                        let has_batches = base_offset < segment.stored_end;
+                        let is_intact =
+                            entry.offset >= if has_batches { segment.stored_end } else { segment.end };
+                        segment.end = segment.end.min(entry.offset);
+                        is_intact
+                    });
+                    for swap in incomplete.iter_mut().chain(&mut announced).filter(|it| entry.offset < it.end)
+                    {
+                        swap.kept_end = i64::MIN;
+                    }
+                }
+                JournalEntryKind::TruncateFully => {
+                    expected.clear();
+                    (announced, incomplete) = (None, Vec::new());
+                }
                 JournalEntryKind::Append | JournalEntryKind::LogStart | JournalEntryKind::Delete => {}
             }
         }

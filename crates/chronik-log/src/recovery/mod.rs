@@ -463,7 +463,8 @@ impl Recovery<'_> {
             JournalEntryKind::Append
             | JournalEntryKind::LogStart
             | JournalEntryKind::Delete
-            | JournalEntryKind::Cleaned => end,
+            | JournalEntryKind::Cleaned
+            | JournalEntryKind::KeptEnd => end,
         })
     }
 
@@ -585,7 +586,8 @@ impl Recovery<'_> {
                 | JournalEntryKind::LogStart
                 | JournalEntryKind::Delete
                 | JournalEntryKind::Clean
-                | JournalEntryKind::Cleaned => None,
+                | JournalEntryKind::Cleaned
+                | JournalEntryKind::KeptEnd => None,
             })
             .min()
     }
@@ -599,7 +601,8 @@ impl Recovery<'_> {
             | JournalEntryKind::Truncate
             | JournalEntryKind::Delete
             | JournalEntryKind::Clean
-            | JournalEntryKind::Cleaned => start,
+            | JournalEntryKind::Cleaned
+            | JournalEntryKind::KeptEnd => start,
         })
     }
 

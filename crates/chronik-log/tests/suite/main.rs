@@ -4,6 +4,7 @@
 
 mod background_syncs;
 mod checkpoint_deltas;
+mod cleaned_segments;
 mod colliding_names;
 mod common;
 mod compaction;

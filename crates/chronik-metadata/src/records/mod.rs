@@ -111,6 +111,8 @@ pub const PARITY_FORMAT: u32 = 10;
 pub const ACCESS_FORMAT: u32 = 12;
 /// The format in which no single replica's fault loses an acknowledged record.
 pub const GUARANTEE_FORMAT: u32 = 17;
+/// The format in which the journal of a log directory has the ends of cleaned segments.
+pub const KEPT_END_FORMAT: u32 = 20;
 
 /// A command's effect on the metadata.
 pub(crate) trait Record {
@@ -296,6 +298,8 @@ records! {
     format 18 {}
     // No new command: tables track their fields.
     format 19 {}
+    // No new command: the journal of a log directory has the ends of cleaned segments.
+    format 20 {}
 }
 
 macro_rules! sections {
