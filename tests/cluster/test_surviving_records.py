@@ -7,7 +7,6 @@ import os
 import shutil
 from pathlib import Path
 
-import probes
 import pytest
 from cli_tool import Tool
 from disk_faults import injected
@@ -100,8 +99,8 @@ def test_status_reports_the_only_replica_that_is_shortened_after_a_kill(binary: 
         return written_s < node.checkpoint_s()
 
     with Cluster(binary, [1]) as cluster:
-        # `status` reads the loss from the metrics, and other tests can occupy all default ports.
-        probes.enable(cluster.nodes)
+        # The report must not depend on the HTTP port, which may be closed or need a token.
+        cluster.nodes[0].settings["CHRONIK_METRICS_TOKEN"] = "a-token-that-status-lacks"
         cluster.start()
         topic, [node] = TrackedTopic(cluster), cluster.nodes
         topic.write(100)

@@ -168,7 +168,7 @@ impl Assessment {
         inactive.map(|(node, _)| *node).filter(|node| !started.contains(node))
     }
 
-    fn health(&self) -> impl Iterator<Item = (i32, &DescribeHealthResponse)> {
+    pub(crate) fn health(&self) -> impl Iterator<Item = (i32, &DescribeHealthResponse)> {
         self.reports.keys().filter_map(|id| Some((*id, self.health_of(*id)?)))
     }
 

@@ -170,6 +170,9 @@ pub fn doctor(
             Deadline::after(limit),
         ));
     }
+    if is_wanted("data") || is_wanted("disks") {
+        snapshot.scrape_losses(client, Deadline::after(limit));
+    }
     // The other checks run during the pause.
     let pause = Deadline::after(SAMPLE_INTERVAL);
     let stall = Deadline::after(REBALANCE_STALL);
@@ -273,6 +276,7 @@ fn snapshot_gaps(snapshot: &Snapshot) -> Vec<(&'static str, String)> {
         ("advertised", down.map(|node| format!("node {} seems to be down", node.id))),
         ("balance", assessment.is_quorum_lost.then(|| "it requires the metadata quorum".to_owned())),
         ("quorum", cluster.clone()),
+        ("data", cluster.clone()),
         ("disks", cluster),
         ("loss", settings.clone()),
         ("retention", settings.or_else(|| groups.clone())),

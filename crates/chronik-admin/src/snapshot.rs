@@ -57,8 +57,8 @@ pub struct Snapshot {
     pub operations: Operations,
     /// The state of remote storage, if the caller has added it with [`Snapshot::set_remote`].
     pub remote: Option<RemoteStatus>,
-    /// The records that nodes have lost permanently, if the caller has asked with [`Snapshot::find_losses`].
-    pub losses: Vec<Finding>,
+    /// The losses of earlier releases' nodes, if the caller has added them with [`Snapshot::scrape_losses`].
+    pub scraped_losses: Vec<Finding>,
     /// The records that the responding nodes have set aside.
     pub set_aside: Vec<SetAsideFile>,
     /// The stray directories of those nodes.

@@ -5,7 +5,7 @@ use super::{Finding, Subject};
 
 pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
     let findings = scrapes.iter().filter_map(|(node, text)| {
-        let count = metric(text, "chronik_audit_events_dropped_total").filter(|count| 0.0 < *count)?;
+        let count = metric::<f64>(text, "chronik_audit_events_dropped_total").filter(|count| 0.0 < *count)?;
         let finding = Finding::warning(
             "limits",
             format!("node {node} has dropped {count} of its audit events since it started"),

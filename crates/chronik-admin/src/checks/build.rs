@@ -6,7 +6,7 @@ use crate::text::abbreviated_list;
 
 pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
     let is_unoptimized =
-        |text: &str| metric(text, "chronik_build_optimized").is_some_and(|value| value < 1.0);
+        |text: &str| metric::<f64>(text, "chronik_build_optimized").is_some_and(|value| value < 1.0);
     let nodes: Vec<i32> =
         scrapes.iter().filter(|(_, text)| is_unoptimized(text)).map(|(node, _)| *node).collect();
     let subject = match nodes.as_slice() {

@@ -1,21 +1,13 @@
 //! The `data` check: finds logs that have lost records, and data directories that are not on a durable, local file
 //! system.
 
-use std::time::Duration;
-
-use chronik_client::{Client, Deadline};
-
-use super::disks::check_recreated;
-use super::scrape::{labelled, metric};
+use super::scrape::labelled;
 use super::{Finding, Subject};
-use crate::http_port::get_from_others;
 use crate::set_aside::SetAsideFile;
 use crate::snapshot::Snapshot;
 use crate::text::abbreviated_list;
 
-const CHECK: &str = "data";
-/// How long `status` waits for HTTP ports, which a firewall may block.
-const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CHECK: &str = "data";
 
 pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
     let findings = scrapes.iter().filter_map(|(node, text)| {
@@ -84,53 +76,5 @@ pub(super) fn check_stray(snapshot: &Snapshot) -> Vec<Finding> {
             let advice = "delete these directories on the node, unless you need their records";
             Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(node)))
         });
-    findings.collect()
-}
-
-impl Snapshot {
-    /// Reads the permanent losses from the metrics of the nodes that serve them promptly. `doctor` reports the others.
-    pub fn find_losses(&mut self, client: &Client, deadline: Deadline) {
-        if !self.operations.may_describe_events() {
-            return;
-        }
-        let responses = get_from_others(client, None, "/metrics", deadline.at_most(SCRAPE_TIMEOUT));
-        let scrapes =
-            responses.iter().filter_map(|(node, it)| Some((*node, it.as_ref().ok()?.body.as_str())));
-        let scrapes: Vec<(i32, &str)> = scrapes.collect();
-        self.losses = [check_lost(&scrapes), check_recreated(&scrapes), check_unissued(&scrapes)].concat();
-    }
-}
-
-/// Reports the records that a node has lost since its start, and that no other replica had.
-pub(super) fn check_lost(scrapes: &[(i32, &str)]) -> Vec<Finding> {
-    let findings = scrapes.iter().filter_map(|(node, text)| {
-        let lost = labelled(text, "chronik_log_lost_offsets").filter_map(|(labels, count)| {
-            let (topic, partition) = labels.split_once("\",partition=\"")?;
-            Some((format!("{topic}-{partition}"), count.trim().parse::<u64>().ok()?))
-        });
-        let (names, counts): (Vec<String>, Vec<u64>) = lost.unzip();
-        let count = counts.into_iter().reduce(u64::saturating_add)?;
-        let sentence = format!(
-            "node {node} has lost {count} offsets of {}, and no other replica had them: consumers miss their records",
-            abbreviated_list(&names)
-        );
-        let advice =
-            "find the offsets in the node's log, and produce them again; a restart clears this error";
-        Some(Finding::error(CHECK, sentence).advise_restart(*node, advice))
-    });
-    findings.collect()
-}
-
-/// Reports the nodes whose clients remember data that the cluster lacks.
-pub(super) fn check_unissued(scrapes: &[(i32, &str)]) -> Vec<Finding> {
-    let findings = scrapes.iter().filter_map(|(node, text)| {
-        metric(text, "chronik_unissued_id_seen").filter(|value| 0.0 < *value)?;
-        let sentence = format!(
-            "a client of node {node} uses an id that this cluster has never issued: the cluster may have started without \
-             its volume, or on an older copy of its data"
-        );
-        let advice = "check the data directory, and find the client in the node's log; a restart clears this warning";
-        Some(Finding::warning(CHECK, sentence).advise_restart(*node, advice))
-    });
     findings.collect()
 }

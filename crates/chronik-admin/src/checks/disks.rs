@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::TopicPartition;
 
-use super::scrape::metric;
 use super::{Finding, Subject};
 use crate::disks::{LogDirUsage, NodeDisks};
 use crate::doctor::SecondSample;
 use crate::snapshot::{Retention, Snapshot};
 
-const CHECK: &str = "disks";
+pub(super) const CHECK: &str = "disks";
 /// A disk with a smaller percentage of free space gets a warning.
 const FREE_PERCENT_MIN: u64 = 10;
 const HOUR_S: u64 = 3_600;
@@ -85,20 +84,6 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     findings
-}
-
-/// Reports nodes that have started without logs of which they had the only replica.
-pub(super) fn check_recreated(scrapes: &[(i32, &str)]) -> Vec<Finding> {
-    let findings = scrapes.iter().filter_map(|(node, text)| {
-        let count = metric(text, "chronik_recreated_logs").filter(|count| 0.0 < *count)?;
-        let sentence = format!(
-            "node {node} started without the only log of {count} of its partitions: their records are lost unless they \
-             are in remote storage"
-        );
-        let advice = "find the partitions in the node's log, and produce the records again; a restart clears this warning";
-        Some(Finding::warning(CHECK, sentence).advise_restart(*node, advice))
-    });
-    findings.collect()
 }
 
 /// Reports disks that the logs will fill within a day. Only log growth counts, up to the local retention limits.

@@ -38,7 +38,7 @@ pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
 
 fn check_metrics(scrapes: &[(i32, &str)]) -> Option<Finding> {
     let is_open = |text: &str| {
-        metric(text, "chronik_metrics_require_token").is_some_and(|value| value < 1.0)
+        metric::<f64>(text, "chronik_metrics_require_token").is_some_and(|value| value < 1.0)
             && labelled(text, REQUIRES_LOGIN).any(|(_, is_required)| is_required == "1")
     };
     let nodes: Vec<i32> = scrapes.iter().filter(|(_, text)| is_open(text)).map(|(node, _)| *node).collect();

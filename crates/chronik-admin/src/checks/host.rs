@@ -53,7 +53,9 @@ fn skew_ms(date: TimestampMs, sent_at: TimestampMs, received_at: TimestampMs) ->
 
 fn limits(node: i32, text: &str) -> impl Iterator<Item = Finding> {
     let near = |used, max| {
-        metric(text, used).zip(metric(text, max)).filter(|(used, max)| used * 100.0 > max * USED_PERCENT_MAX)
+        metric::<f64>(text, used)
+            .zip(metric::<f64>(text, max))
+            .filter(|(used, max)| used * 100.0 > max * USED_PERCENT_MAX)
     };
     let files = near("process_open_fds", "process_max_fds").map(|(open, max)| {
         (

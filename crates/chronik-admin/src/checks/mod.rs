@@ -19,6 +19,7 @@ pub(crate) mod identity;
 mod lag;
 pub(crate) mod links;
 mod loss;
+mod lost_data;
 mod nodes;
 mod partitions;
 mod quorum;
@@ -141,9 +142,9 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         groups::check,
         streams::check,
         versions::check_finalized,
+        lost_data::check,
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(snapshot)).collect();
-    findings.extend_from_slice(&snapshot.losses);
     prioritize(snapshot, &mut findings);
     findings
 }
@@ -225,16 +226,7 @@ pub(crate) fn run_http_checks(
     let scrapes =
         responses.iter().filter_map(|(node, response)| Some((*node, response.as_ref().ok()?.body.as_str())));
     let scrapes: Vec<(i32, &str)> = scrapes.collect();
-    for check in [
-        audit::check,
-        build::check,
-        client_limits::check,
-        data::check,
-        data::check_lost,
-        data::check_unissued,
-        disks::check_recreated,
-        exposed::check,
-    ] {
+    for check in [audit::check, build::check, client_limits::check, data::check, exposed::check] {
         findings.extend(check(&scrapes));
     }
     (findings, responses.into_values().find_map(Result::err).map(|reason| HttpGap { reason, is_inherent }))

@@ -1,7 +1,9 @@
 //! Extracts values from the Prometheus text that `/metrics` returns.
 
+use std::str::FromStr;
+
 /// Returns the value of a metric without labels.
-pub(super) fn metric(text: &str, name: &str) -> Option<f64> {
+pub(super) fn metric<T: FromStr>(text: &str, name: &str) -> Option<T> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
 }
 

@@ -554,17 +554,28 @@ fn records_that_a_leader_lacks_are_reported() {
     snapshot.disks.insert(1, Ok(NodeDisks { missing_offsets, ..NodeDisks::default() }));
     let waiting = "node 1 has lost 20 offsets of orders-0, which it leads: reads of them wait for a replica that has them";
     assert_eq!(messages(data::check_missing(&snapshot)), [waiting]);
-    let scrapes = [
-        (1, "# TYPE chronik_log_lost_offsets gauge\n"),
-        (2, "chronik_log_lost_offsets{topic=\"a\",partition=\"3\"} 7\n"),
-    ];
-    let lost =
-        "node 2 has lost 7 offsets of a-3, and no other replica had them: consumers miss their records";
-    assert_eq!(messages(data::check_lost(&scrapes)), [lost]);
+}
 
-    let scrapes = [(1, "chronik_unissued_id_seen 0\n"), (2, "chronik_unissued_id_seen 1\n")];
-    let [unissued] = &messages(data::check_unissued(&scrapes))[..] else { panic!("one finding") };
-    assert!(unissued.contains("a client of node 2 uses an id"), "{unissued}");
+#[test]
+fn losses_in_a_health_report_are_reported() {
+    let mut snapshot = cluster(&[1, 2, 3], &["orders 2 1,2,3/1,2,3"]);
+    let metrics = [
+        (1, "# TYPE chronik_log_lost_offsets gauge\nchronik_recreated_logs 0\nchronik_unissued_id_seen 0\n"),
+        (2, "chronik_log_lost_offsets{topic=\"a\",partition=\"3\"} 7\n"),
+        (3, "chronik_recreated_logs 2\nchronik_unissued_id_seen 1\n"),
+    ];
+    for (node, text) in metrics {
+        snapshot.assessment.reports.insert(node, Report::Health(lost_data::from_metrics(text)));
+    }
+    let [lost, recreated, unissued] = &messages(lost_data::check(&snapshot))[..] else {
+        panic!("three findings")
+    };
+    assert_eq!(
+        lost,
+        "node 2 has lost 7 offsets of a-3, and no other replica had them: consumers miss their records"
+    );
+    assert!(recreated.starts_with("node 3 started without the only log of 2 of"), "{recreated}");
+    assert!(unissued.starts_with("a client of node 3 uses an id"), "{unissued}");
 }
 
 #[test]

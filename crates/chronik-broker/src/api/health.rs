@@ -1,4 +1,4 @@
-//! `DescribeHealth` (key 32019), Chronik's own API for a node's readiness and its contact with the others (ADR 111).
+//! `DescribeHealth` (key 32019), Chronik's own API for a node's readiness, losses and contact with the others (ADR 111).
 //!
 //! The response waits for a barrier and for a probe of each other active broker, so it is newer than the request.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_metadata::Roles;
+use chronik_protocol::messages::describe_health_response::LostRecords;
 use chronik_protocol::messages::{
     DescribeHealthRequest, DescribeHealthResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
@@ -106,6 +107,13 @@ fn describe(broker: &Broker, now: Now, evidence: Evidence) -> DescribeHealthResp
     }
     let image = cluster.metadata.image();
     let controllers = voters.iter().filter(|id| image.roles(**id) == Some(Roles::Controller));
+    let logs = if may_describe { broker.partitions.logs.logs_with_losses() } else { Vec::new() };
+    let lost = logs.iter().filter(|log| 0 < log.lost_offset_count()).map(|log| LostRecords {
+        topic: log.topic_partition().topic.to_string(),
+        partition_index: log.topic_partition().partition.get(),
+        offset_count: log.lost_offset_count().try_into().unwrap_or(i64::MAX),
+    });
+    let recreated_count = if may_describe { broker.controller.recreated_log_count() } else { 0 };
     DescribeHealthResponse {
         throttle_time_ms: 0,
         unready_reason: reason.map(str::to_owned),
@@ -116,5 +124,8 @@ fn describe(broker: &Broker, now: Now, evidence: Evidence) -> DescribeHealthResp
         dedicated_controllers: controllers.map(|id| id.get()).collect(),
         voters: voters.iter().map(|id| id.get()).collect(),
         unreached_nodes: unreached.into_iter().map(NodeId::get).collect(),
+        lost_records: lost.collect(),
+        recreated_log_count: recreated_count.try_into().unwrap_or(i64::MAX),
+        has_seen_unissued_id: may_describe && cluster.has_seen_unissued_id(),
     }
 }

@@ -40,16 +40,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         return print(session, &overview, arguments.without.is_some());
     }
     session.show(arguments.watch, |session| {
-        let overview = fetch_overview(session, arguments.without, false)?;
+        let overview = fetch_overview(session, arguments.without)?;
         print(session, &overview, arguments.without.is_some())
     })
 }
 
-fn fetch_overview(
-    session: &mut Session,
-    without: Option<i32>,
-    is_waiting: bool,
-) -> Result<Overview, CliError> {
+fn fetch_overview(session: &mut Session, without: Option<i32>) -> Result<Overview, CliError> {
     let mut snapshot = session.execute(Snapshot::take)?;
     let Some(node) = without else {
         let operations = snapshot.operations;
@@ -58,12 +54,8 @@ fn fetch_overview(
                 Ok(RemoteStatus::fetch(client, operations, None, None, deadline))
             })?,
         );
-        // A permanent loss is only a warning, so it cannot end the wait, and scraping the metrics is costly.
-        if let Some(overview) = is_waiting.then(|| Overview::new(&snapshot)).filter(|it| !it.is_well) {
-            return Ok(overview);
-        }
         session.execute(|client, deadline| {
-            snapshot.find_losses(client, deadline);
+            snapshot.scrape_losses(client, deadline);
             Ok(())
         })?;
         return Ok(Overview::new(&snapshot));
@@ -84,7 +76,7 @@ fn fetch_overview(
 fn wait(session: &mut Session, without: Option<i32>, deadline: Deadline) -> Result<Overview, CliError> {
     let mut last_message = String::new();
     loop {
-        let result = fetch_overview(session, without, true);
+        let result = fetch_overview(session, without);
         let message = match &result {
             Ok(overview) if overview.is_well => return result,
             Ok(overview) => {
