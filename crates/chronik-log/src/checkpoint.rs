@@ -153,7 +153,7 @@ fn put_log(
     epochs: &EpochCache,
     producers: &ProducerState,
 ) {
-    let offsets = [log.deleted_below(), log.log_end_offset(), log.high_watermark(), log.recovery_point()];
+    let offsets = [log.deleted_below(), log.log_end_offset(), log.committed_below(), log.recovery_point()];
     put_partition(
         out,
         &log.partition,

@@ -67,6 +67,7 @@ pub struct Log {
     config: RwLock<Arc<LogConfig>>,
     pub(crate) log_start_offset: AtomicI64,
     pub(crate) log_end_offset: AtomicI64,
+    /// The offset below which the records are known to be committed. A lost first segment leaves it below the log start.
     pub(crate) high_watermark: AtomicI64,
     /// The offset below which all data is durable.
     pub(crate) recovery_point: AtomicI64,
@@ -247,9 +248,7 @@ impl Log {
             config: RwLock::new(config),
             log_start_offset: AtomicI64::new(parts.log_start_offset),
             log_end_offset: AtomicI64::new(parts.log_end_offset),
-            high_watermark: AtomicI64::new(
-                parts.high_watermark.clamp(parts.log_start_offset, parts.log_end_offset),
-            ),
+            high_watermark: AtomicI64::new(parts.high_watermark.min(parts.log_end_offset)),
             recovery_point: AtomicI64::new(parts.recovery_point.min(parts.log_end_offset)),
             first_unstable_offset: AtomicI64::new(STABLE),
             unstable: Mutex::default(),
@@ -347,16 +346,20 @@ impl Log {
         Offset(self.log_end_offset.load(Ordering::Acquire))
     }
 
-    /// The high watermark as last set, or as recovered from the checkpoint. It never exceeds the log end offset.
+    /// The high watermark as last set, or as recovered from the checkpoint, clamped to the log's range.
     pub fn high_watermark(&self) -> Offset {
-        Offset(self.high_watermark.load(Ordering::Acquire))
+        Offset(self.high_watermark.load(Ordering::Acquire)).max(self.log_start_offset())
+    }
+
+    /// The high watermark that files store. The records of a lost first segment may not have been committed.
+    pub(crate) fn committed_below(&self) -> Offset {
+        Offset(self.high_watermark.load(Ordering::Acquire)).max(self.deleted_below())
     }
 
     /// Sets the high watermark, clamped to the log's range. It may decrease. Callers must not call this concurrently.
     /// Retention and `delete_records` stop at the high watermark.
     pub fn set_high_watermark(&self, high_watermark: Offset) {
-        let (start, end) = (self.log_start_offset().get(), self.log_end_offset().get());
-        let high_watermark = high_watermark.get().min(end).max(start);
+        let high_watermark = high_watermark.min(self.log_end_offset()).get();
         let before = self.high_watermark.swap(high_watermark, Ordering::AcqRel);
         if self.first_unstable_offset.load(Ordering::Acquire) != STABLE {
             // A marker may have been committed.
@@ -445,7 +448,7 @@ impl Log {
         let mut unstable = self.unstable.lock();
         unstable.appended(state, producers, ended);
         self.publish_first_unstable_offset(&mut unstable);
-        state.release_ended(self.high_watermark.load(Ordering::Acquire));
+        state.release_ended(self.high_watermark().get());
     }
 
     /// Rebuilds the published transactions after recovery or a truncation.
@@ -456,7 +459,7 @@ impl Log {
     }
 
     fn publish_first_unstable_offset(&self, unstable: &mut UnstableTransactions) {
-        let first_offset = unstable.first_offset(self.high_watermark.load(Ordering::Acquire));
+        let first_offset = unstable.first_offset(self.high_watermark().get());
         self.first_unstable_offset.store(first_offset.unwrap_or(STABLE), Ordering::Release);
     }
 

@@ -537,7 +537,7 @@ fn write_kafka_files(
     };
     let files = [
         (names::RECOVERY_POINT_CHECKPOINT, offsets(|log| log.recovery_point().get())),
-        (names::HIGH_WATERMARK_CHECKPOINT, offsets(|log| log.high_watermark().get())),
+        (names::HIGH_WATERMARK_CHECKPOINT, offsets(|log| log.committed_below().get())),
         (names::LOG_START_CHECKPOINT, offsets(|log| log.deleted_below().get())),
     ];
     let replace = |name, contents: &[u8]| {

@@ -120,7 +120,7 @@ impl Partition {
             if keeps_nothing { truncate() } else { self.drop_records(now, end, replacement, truncate) };
         truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
-        self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
+        self.limit_high_watermark();
         Ok(())
     }
 
@@ -353,6 +353,11 @@ impl Partition {
             self.empty_log(now, first.base_offset, response.replacement(false))?;
         }
         Ok(())
+    }
+
+    /// Lowers the high watermark to the log's, after the log's end or start has moved back.
+    pub(super) fn limit_high_watermark(&self) {
+        self.high_watermark.fetch_min(self.log.high_watermark().get(), Ordering::SeqCst);
     }
 
     /// Sets a follower's high watermark, which the caller has limited to this log.

@@ -178,7 +178,7 @@ impl Partition {
             if let Some(end) = common.filter(|end| needed_from <= *end && self.log.log_start_offset() < *end)
             {
                 self.drop_records(now, end, bucket, || self.log.truncate_to(now, end))?;
-                self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
+                self.limit_high_watermark();
             } else {
                 self.empty_log(now, needed_from, bucket)?;
             }

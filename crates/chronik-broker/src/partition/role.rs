@@ -254,6 +254,7 @@ impl Partition {
         self.request_idle_producers();
         let head = leader_context.image.remote_head(self.key());
         self.log.guard_gaps(Offset(head.map_or(0, |head| head.start_offset)));
+        self.limit_high_watermark();
         self.log.begin_epoch(state.leader_epoch)?;
         self.follow_mirror_state(now, leader_context.image, state.leader_epoch)?;
         let topic = leader_context.image.topic_by_id(self.topic_id);

@@ -444,6 +444,25 @@ fn synced() -> (Node, Vec<i64>) {
     (node, bases)
 }
 
+/// The second restart reads the checkpoint of a process that has seen the raised log start offset.
+#[test]
+fn a_lost_first_segment_commits_no_records() {
+    let mut node = Node::new(small_segments());
+    append_up_to(&node.log(), 70, 0);
+    node.log().set_high_watermark(Offset(3));
+    node.manager.maintain(now_at(10_000));
+    let second = Offset(bases(&node.disk)[1]);
+    node.disk.remove_file(&segment(0, "log")).unwrap();
+    for _ in 0..2 {
+        node = node.restart(Crash::Process, "boot-1");
+        assert_eq!((node.log().log_start_offset(), node.log().high_watermark()), (second, second));
+        node.manager.shutdown(now_at(20_000)).unwrap();
+    }
+    let log = node.restart(Crash::Process, "boot-1").log();
+    log.guard_gaps(Offset::ZERO);
+    assert_eq!((log.log_start_offset(), log.high_watermark()), (Offset::ZERO, Offset(3)));
+}
+
 /// The leader's log start offset may explain a hole at the start, but not the later ones.
 #[test]
 fn a_log_with_a_missing_start_also_reports_later_holes() {
