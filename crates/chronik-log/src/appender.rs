@@ -392,13 +392,10 @@ impl<'a> Appending<'a> {
         {
             return Err(*error);
         }
-        if matches!(prepared, Err(AppendError::OutOfOrderSequence { .. })) {
-            // It may be the retry of a batch that another replica has.
-            self.log.check_no_gap_before(None)?;
-        }
         if check_sequence
             && matches!(prepared, Ok(Prepared::Update(_)) | Err(AppendError::OutOfOrderSequence { .. }))
         {
+            self.check_not_in_awaited_gap(&header, prepared.is_ok())?;
             self.check_not_ahead(&header, leader_epoch)?;
         }
         let entry = match prepared? {
@@ -462,6 +459,14 @@ impl<'a> Appending<'a> {
         patch_append(&mut batch, Offset(facts.base_offset), leader_epoch);
         self.push(index, batch.freeze(), shares_buffer, facts, &header, log_append_time);
         Ok(())
+    }
+
+    /// Returns a retriable error for a batch that another replica may have in a gap of this log. The producer state can lack
+    /// a gap's batches, so a batch is certainly new only if it `follows` one that is not before a gap.
+    fn check_not_in_awaited_gap(&self, header: &BatchHeader, follows: bool) -> Result<(), LogError> {
+        self.log.check_no_awaited_gap(|gap| {
+            !follows || self.writer.producers.last_batch_offset(header.producer_id) < Some(gap.start)
+        })
     }
 
     /// Shortly after an election or an interruption, returns a retriable error for a batch that may have overtaken

@@ -4,7 +4,7 @@
 //! open, guards its gaps: a read there fails, and the log start offset stays before them. The broker ends that with a
 //! truncation, after which it fetches the records again, or by accepting the loss.
 //!
-//! A producer's retry of a batch in a gap is never acknowledged as a duplicate.
+//! A producer's retry of a batch in a gap is never acknowledged as a duplicate, nor stored while another replica may have it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -197,8 +197,8 @@ impl Log {
     }
 
     /// Guards the gaps of a new leader. A log that has lost its first segments gets its former log start offset back,
-    /// because followers and the bucket would otherwise delete those records too. Records below `deleted_below` are
-    /// known to be deleted.
+    /// because followers and the bucket would otherwise delete those records too. That can lower its high watermark.
+    /// Records below `deleted_below` are known to be deleted.
     pub fn guard_gaps(&self, deleted_below: Offset) {
         let Some(hole) = self.hole() else { return };
         let mut writer = self.writer.lock();
@@ -287,10 +287,18 @@ impl Log {
 
     /// Fails if a gap before an offset, or else anywhere, awaits its repair.
     pub(crate) fn check_no_gap_before(&self, offset: Option<Offset>) -> Result<(), LogError> {
+        self.check_no_awaited_gap(|gap| offset.is_none_or(|it| gap.start < it))
+    }
+
+    /// Fails if such a gap awaits its repair.
+    pub(crate) fn check_no_awaited_gap(
+        &self,
+        matches: impl Fn(&Range<Offset>) -> bool,
+    ) -> Result<(), LogError> {
         if !self.is_awaiting_repair() {
             return Ok(());
         }
-        missing(self.gaps().into_iter().find(|gap| offset.is_none_or(|it| gap.start < it)))
+        missing(self.gaps().into_iter().find(matches))
     }
 }
 

@@ -157,6 +157,11 @@ impl ProducerState {
         !changes.is_empty()
     }
 
+    /// The last offset of a producer's last batch.
+    pub(crate) fn last_batch_offset(&self, producer_id: ProducerId) -> Option<Offset> {
+        Some(Offset(self.entries.get(&producer_id.get())?.batches().last()?.last_offset))
+    }
+
     /// The id and epoch of each producer with an open transaction.
     pub(crate) fn open(&self) -> impl Iterator<Item = (i64, i16)> {
         self.open.producers().filter_map(|producer_id| Some((producer_id, self.open_in(producer_id)?)))

@@ -1,4 +1,4 @@
-//! An idempotent producer's retries of batches that every replica has lost.
+//! An idempotent producer's retries of batches that the log has lost.
 
 use std::sync::Arc;
 
@@ -48,5 +48,26 @@ fn the_retry_of_a_lost_batch_is_never_a_duplicate() {
             );
             assert!(count == 12 || send(&node, 4), "a batch after the gap is still a duplicate: {event}");
         }
+    }
+}
+
+/// Recovery rebuilds the producer state without the lost segment, so the retry looks like the producer's next batch.
+#[test]
+fn a_batch_that_another_replica_may_have_in_a_gap_is_not_stored_again() {
+    let segment_bytes = 2 * idempotent(1, 0, 0, &[b"value"]).len() as u64;
+    for lost in [0, 2] {
+        let node = Node::new(LogConfig { segment_bytes, ..LogConfig::default() });
+        let send_other =
+            |node: &Node, sequence| append(&node.log(), idempotent(2, 0, sequence, &[b"value"])).is_ok();
+        assert!((0..lost + 2).all(|sequence| send(&node, sequence)) && send_other(&node, 0));
+        node.manager.shutdown(now_at(0)).unwrap();
+        node.disk.remove_file(&segment(lost.into(), "log")).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        let log = node.log();
+        log.guard_gaps(Offset::ZERO);
+        assert!(!send(&node, lost), "{lost}");
+        assert!(send_other(&node, 1), "its last batch is after the gap");
+        log.accept_gaps(&log.gaps(), Offset::ZERO).unwrap();
+        assert!(send(&node, lost), "no replica has it");
     }
 }
