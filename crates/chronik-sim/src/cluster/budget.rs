@@ -4,6 +4,7 @@
 //! damaged until its files have its records again, whatever the ISR says. A plan that goes further declares an
 //! [`Excess`].
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::AddAssign;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use chronik_disk::Disk as _;
 use chronik_log::Log;
 use chronik_metadata::MetadataLog as _;
 use chronik_protocol::records::BatchIter;
-use chronik_types::{LogIndex, NodeId, Offset, PartitionIndex};
+use chronik_types::{LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex};
 
 use super::checkers::{PartitionKey, stored};
-use super::corruption::{FlippedBit, contents, segments};
+use super::corruption::{FlippedBit, contents, last_base_offset, segments};
 use super::effects::position;
 use super::node::Node;
 use super::plan::Plan;
@@ -175,7 +176,10 @@ impl World {
             return true;
         }
         let others = || self.nodes.iter().filter(|other| position(other.id) != node);
-        let fits = |key| others().filter(|it| it.is_damaged(key)).count() + 1 < self.min_insync(key);
+        let fits = |key| {
+            others().filter(|it| it.is_damaged(key)).count() + 1 < self.min_insync(key)
+                && !self.has_only_copy_of_gap(node, key)
+        };
         match scope {
             Scope::Replica(key) => fits(key),
             Scope::Node if others().any(Node::has_damaged_metadata) => false,
@@ -201,19 +205,37 @@ impl World {
             && self.nodes.iter().flat_map(|it| &it.damages).all(|it| it.scope == Scope::Unsynced)
     }
 
+    fn dir_name(&self, key: PartitionKey) -> String {
+        format!("{}-{}", self.checkers.topic_name(key), key.partition)
+    }
+
+    /// The leader epoch and last offset of each batch on a node's disk.
+    fn batches(&self, node: usize, key: PartitionKey) -> Vec<(LeaderEpoch, Option<Offset>)> {
+        let (disk, mut all) = (&self.nodes[node].disk, Vec::new());
+        for bytes in segments(disk, &self.dir_name(key)).iter().map(|path| contents(disk, path)) {
+            let headers = BatchIter::new(&bytes).map_while(Result::ok).map(|it| it.header);
+            all.extend(headers.map(|it| (it.partition_leader_epoch, it.last_offset())));
+        }
+        all
+    }
+
+    /// Whether a node has the only copy of a batch that a damaged replica has lost before its last segment. Within the budget, such a
+    /// batch is uncommitted. But the damaged replica may win a recovery, which then reports the gap as lost.
+    fn has_only_copy_of_gap(&self, node: usize, key: PartitionKey) -> bool {
+        let Some(state) = self.checkers.partition_state(key) else { return false };
+        let others = || state.replicas.iter().map(|it| position(*it)).filter(|other| *other != node);
+        let damaged = others().filter(|other| self.nodes[*other].is_damaged(key));
+        let last_base =
+            |other: usize| last_base_offset(&self.nodes[other].disk, &self.dir_name(key)).map(Offset);
+        let Some(end) = damaged.filter_map(last_base).max() else { return false };
+        let copies: BTreeSet<_> = others().flat_map(|other| self.batches(other, key)).collect();
+        self.batches(node, key).iter().any(|batch| batch.1 < Some(end) && !copies.contains(batch))
+    }
+
     /// Whether a replica may have records that no other has.
     pub(super) fn may_have_only_copy(&self, node: usize, key: PartitionKey) -> bool {
-        let name = format!("{}-{}", self.checkers.topic_name(key), key.partition);
-        // The leader epoch and last offset of each batch. A longer log may have diverged.
-        let batches = |node: usize| {
-            let disk = &self.nodes[node].disk;
-            let mut all = Vec::new();
-            for bytes in segments(disk, &name).iter().map(|path| contents(disk, path)) {
-                let headers = BatchIter::new(&bytes).map_while(Result::ok).map(|it| it.header);
-                all.extend(headers.map(|it| (it.partition_leader_epoch, it.last_offset())));
-            }
-            all
-        };
+        let batches = |node: usize| self.batches(node, key);
+        // A longer log may have diverged.
         let lacks =
             |other: usize, (epoch, offset)| !batches(other).iter().any(|it| it.0 == epoch && offset <= it.1);
         let Some(state) = self.checkers.partition_state(key) else { return false };

@@ -183,6 +183,12 @@ pub(super) fn segments(disk: &SimDisk, partition: &str) -> Vec<PathBuf> {
     files.filter(|path| is_segment(path)).collect()
 }
 
+/// The base offset of a partition's last segment, which may be empty.
+pub(super) fn last_base_offset(disk: &SimDisk, partition: &str) -> Option<i64> {
+    let files = LOG_DIRS.into_iter().flat_map(|root| files_in(disk, &Path::new(root).join(partition), false));
+    files.filter(|path| is_segment(path)).filter_map(|path| path.file_stem()?.to_str()?.parse().ok()).max()
+}
+
 pub(super) fn contents(disk: &SimDisk, path: &Path) -> Vec<u8> {
     disk.read_file(path).unwrap_or_default()
 }
