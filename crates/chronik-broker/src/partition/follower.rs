@@ -355,12 +355,12 @@ impl Partition {
         Ok(())
     }
 
-    /// Lowers the high watermark to the log's, after the log's end or start has moved back.
+    /// Lowers the high watermark to the log's, after a truncation.
     pub(super) fn limit_high_watermark(&self) {
         self.high_watermark.fetch_min(self.log.high_watermark().get(), Ordering::SeqCst);
     }
 
-    /// Sets a follower's high watermark, which the caller has limited to this log.
+    /// Sets the high watermark of a replica that is not leading, which the caller has limited to this log.
     pub(crate) fn set_follower_high_watermark(&self, high_watermark: Offset) {
         self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
         self.log.set_high_watermark(high_watermark);

@@ -19,7 +19,7 @@ use std::ops::Range;
 
 use chronik_controller::REPORT_WAIT_MS;
 use chronik_log::{Log, LogError};
-use chronik_metadata::MetadataImage;
+use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_replication::follower::decode_hole_end;
 use chronik_types::Offset;
 
@@ -119,16 +119,20 @@ impl Partition {
         }
     }
 
+    /// The end of the records that precede the last recovery epoch. They count as committed.
+    pub(super) fn recovered_end(&self, state: &PartitionImage) -> Offset {
+        state.recovery_epoch.map_or(Offset::ZERO, |epoch| self.start_of_epoch(epoch))
+    }
+
     /// Whether nothing shows that a record from `offset` on was committed.
     fn is_uncommitted_from(&self, image: &MetadataImage, offset: Offset) -> bool {
         let Some(state) = self.state_in(image) else { return false };
-        let recovered_end = state.recovery_epoch.map_or(Offset::ZERO, |epoch| self.start_of_epoch(epoch));
         // A follower that fetches at a hole has had records after it.
         let has_had_more = self.replicas.lock().leader().is_some_and(|leader| {
             let starts = state.replicas.iter().filter_map(|node| leader.replica(*node)?.log_start_offset);
             starts.filter_map(decode_hole_end).any(|hole_end| offset < hole_end)
         });
-        self.high_watermark().max(recovered_end) <= offset && !has_had_more
+        self.high_watermark().max(self.recovered_end(state)) <= offset && !has_had_more
     }
 
     /// Fails the appends that wait for offsets up to the last gap's end, because their records may be lost.

@@ -254,8 +254,10 @@ impl Partition {
         self.request_idle_producers();
         let head = leader_context.image.remote_head(self.key());
         self.log.guard_gaps(Offset(head.map_or(0, |head| head.start_offset)));
-        self.limit_high_watermark();
         self.log.begin_epoch(state.leader_epoch)?;
+        // Lost first segments have raised the high watermark with the log start offset, but may not have been committed.
+        let committed_end = self.log.high_watermark().max(self.recovered_end(state));
+        self.set_follower_high_watermark(self.high_watermark().min(committed_end));
         self.follow_mirror_state(now, leader_context.image, state.leader_epoch)?;
         let topic = leader_context.image.topic_by_id(self.topic_id);
         if topic.is_some_and(|topic| topic.first_leader_epoch() < state.leader_epoch)

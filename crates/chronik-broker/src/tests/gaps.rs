@@ -204,6 +204,25 @@ fn an_elected_replica_without_a_segment_hands_over_to_a_follower_that_has_it() {
 }
 
 #[test]
+fn a_new_leader_counts_its_lost_first_segment_as_committed_only_in_a_recovery() {
+    for (is_recovery, high_watermark) in [(false, 0), (true, 2)] {
+        let fixture = three_brokers();
+        apply(&fixture, vec![SetFormatVersion::new(RECOVERY_FORMAT).into()]);
+        use_small_segments(&fixture.partition("shared", 0));
+        (0..6).for_each(|_| _ = write(&fixture, batch("value")).unwrap());
+        elect_leader(&fixture, 2);
+        let stopped = fixture.shut_down();
+        remove_segment(&stopped.disk, "shared", 0);
+        let fixture = stopped.start();
+        let partition = fixture.partition("shared", 0);
+        update_isr(&fixture, if is_recovery { &[2] } else { &[1, 2] });
+        let election = SetPartitionLeader::new(TOPIC, INDEX, Some(NODE));
+        apply(&fixture, vec![SetPartitionLeader { unclean: is_recovery, ..election }.into()]);
+        assert_eq!((offsets(&fixture), partition.high_watermark()), ((0, 6), Offset(high_watermark)));
+    }
+}
+
+#[test]
 fn the_follower_with_most_of_a_lost_segment_skips_the_rest_and_leads() {
     for base_offset in [0, 2, 4] {
         let fixture = elected_without(base_offset);
