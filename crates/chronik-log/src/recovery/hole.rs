@@ -329,7 +329,7 @@ impl Recovery<'_> {
                     incomplete.extend(announced.replace(Swap { end: entry.offset, kept_end: i64::MIN }));
                 }
                 JournalEntryKind::KeptEnd => {
-                    announced = announced.map(|it| Swap { kept_end: entry.offset, ..it })
+                    announced = announced.map(|it| Swap { kept_end: entry.offset, ..it });
                 }
                 JournalEntryKind::Cleaned => {
                     if let Some(Swap { end, kept_end }) = announced.take() {
