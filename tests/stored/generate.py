@@ -32,6 +32,7 @@ from group_client import Member, set_group_config
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResourceType, KafkaAdminClient, NewTopic, UserScramCredentialUpsertion
 from kafka.record import MemoryRecords
+from kafka_python_join import resume_join
 from ports import free_ports
 from share_client import ACCEPT, REJECT, RELEASE, ShareMember
 from stored_contents import read, write_file
@@ -231,6 +232,7 @@ class Populator:
         )
         deadline = time.monotonic() + 60
         while consumer.assignment() != set(partitions) and time.monotonic() < deadline:
+            resume_join(consumer)
             consumer.poll(timeout_ms=100)
         consumer.commit({partitions[0]: OffsetAndMetadata(5, "", -1), partitions[1]: OffsetAndMetadata(6, "größer", 0)})
         consumer.close()
