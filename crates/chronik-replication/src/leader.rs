@@ -192,6 +192,8 @@ pub struct Leader {
     partition_epoch: PartitionEpoch,
     /// The log end offset when this epoch began. A replica below it may lack records that earlier leaders committed.
     epoch_start_offset: Offset,
+    /// See [`Leader::led_from`].
+    led_from: Offset,
     started_at: MonotonicMs,
     /// All replicas, in assignment order. The ISR and ELR use the same order.
     replicas: Vec<NodeId>,
@@ -232,6 +234,7 @@ impl Leader {
             epoch: term.leader_epoch,
             partition_epoch: term.partition_epoch,
             epoch_start_offset: log_end_offset,
+            led_from: log_end_offset,
             started_at: now,
             isr: in_order(&term.replicas, &term.isr),
             elr: in_order(&term.replicas, &term.elr),
@@ -249,6 +252,18 @@ impl Leader {
     /// When this broker began to lead in this epoch.
     pub fn started_at(&self) -> MonotonicMs {
         self.started_at
+    }
+
+    /// The offset since which this process has led without interruption. It has seen the commit of every later record.
+    pub fn led_from(&self) -> Offset {
+        self.led_from
+    }
+
+    /// Continues this process's previous leadership, unless another broker may have led in an epoch between them.
+    pub fn continue_from(&mut self, previous: &Self) {
+        if previous.epoch.get().checked_add(1) == Some(self.epoch.get()) {
+            self.led_from = self.led_from.min(previous.led_from);
+        }
     }
 
     /// The epoch in which this node leads.

@@ -145,11 +145,14 @@ impl Partition {
 
     /// Lets a follower join the ISR at `offset`, where a gap keeps it from reaching this leader's epoch.
     fn admit_followers_at(&self, offset: Offset) {
-        if self.replicas.lock().leader().is_some_and(|leader| leader.limit_epoch_start(offset)) {
-            // The high watermark lags in earlier epochs, so only the followers' logs suggest that they were uncommitted.
+        let led_from =
+            self.replicas.lock().leader().and_then(|it| it.limit_epoch_start(offset).then(|| it.led_from()));
+        let Some(led_from) = led_from else { return };
+        // The high watermark lags for earlier leaders' records, so only the followers' logs suggest that they were uncommitted.
+        if offset < led_from {
             self.report_lost_from(offset);
-            self.subscribers.mark_changed();
         }
+        self.subscribers.mark_changed();
     }
 
     fn is_copied_by_link(&self, image: &MetadataImage) -> bool {

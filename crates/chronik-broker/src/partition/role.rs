@@ -288,6 +288,9 @@ impl Partition {
         };
         let is_mirror = self.read_only_mirror(leader_context.image).is_some();
         let mut replicas = self.replicas.lock();
+        if let Some(previous) = replicas.leader() {
+            leader.continue_from(previous);
+        }
         self.apply(&mut replicas, RoleEvent::Lead { leader: Box::new(leader), is_mirror }, completions);
         let effects = if replicas.leads_in(state.leader_epoch) { effects } else { Effects::default() };
         completions.deferred = self.follow_up(&mut replicas, effects);

@@ -317,12 +317,16 @@ fn leader_with_waiting_requests() -> (Fixture, [Pending; 2]) {
 
 #[test]
 fn a_leader_that_loses_uncommitted_records_hands_over_and_sets_the_later_ones_aside() {
-    // A follower may have a part of the segment, and the gap may precede the leader's epoch.
-    for (end, is_new_epoch) in [(6, false), (7, false), (6, true), (7, true)] {
+    // A follower may have a part of the segment, and the gap may precede the leader's epoch. After two new epochs, the
+    // leader cannot know that no other broker has committed these records.
+    for (end, epoch_count) in [(6, 0), (7, 0), (6, 1), (7, 1), (6, 2), (7, 2)] {
         let (fixture, waiting) = leader_with_waiting_requests();
-        if is_new_epoch {
-            let renewal = SetPartitionLeader::new(TOPIC, INDEX, Some(NODE));
-            apply(&fixture, vec![SetPartitionLeader { always_new_epoch: true, ..renewal }.into()]);
+        if 0 < epoch_count {
+            let election = SetPartitionLeader::new(TOPIC, INDEX, Some(NODE));
+            apply(
+                &fixture,
+                vec![SetPartitionLeader { always_new_epoch: true, ..election }.into(); epoch_count],
+            );
         }
         empty_segment(&fixture, 6);
         let partition = fixture.partition("shared", 0);
@@ -331,7 +335,7 @@ fn a_leader_that_loses_uncommitted_records_hands_over_and_sets_the_later_ones_as
         assert_eq!(settle(&fixture), (1, vec![1]));
         assert!(partition.log().is_awaiting_repair() && !partition.allow_skipping_gap(Offset(end)));
         assert_eq!(waiting.each_ref().map(error_of), [ErrorCode::NotLeaderOrFollower; 2]);
-        assert_eq!(0 < partition.log().lost_offset_count(), is_new_epoch);
+        assert_eq!(0 < partition.log().lost_offset_count(), epoch_count == 2);
 
         apply(&fixture, vec![UnfenceBroker::new(NodeId(2), None).into()]);
         replica_fetch(&fixture, 2, end, 0);
