@@ -32,7 +32,6 @@ from group_client import Member, set_group_config
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResourceType, KafkaAdminClient, NewTopic, UserScramCredentialUpsertion
 from kafka.record import MemoryRecords
-from kafka_python_join import resume_join
 from ports import free_ports
 from share_client import ACCEPT, REJECT, RELEASE, ShareMember
 from stored_contents import read, write_file
@@ -41,6 +40,7 @@ import wire
 from checks import expect
 from cluster import Cluster, Node, eventually
 from daemon import Chronik
+from kafka_python_join import resume_join
 
 # The consumer group whose member stays, and the heartbeat interval in its group config.
 LIVE_GROUP, LIVE_HEARTBEAT_MS = "live", 6_000
