@@ -61,7 +61,7 @@ fn next_producer_id(position: i64, now: TimestampMs) -> i64 {
 impl Controller {
     /// Returns the command that skips ids, if this is the first registration of a process that runs on a copy.
     pub(super) fn skip_ids_of_original(&self) -> Option<Command> {
-        (self.copies.is_copy && !self.has_registered.load(Ordering::Acquire)).then(|| {
+        (self.copies.is_copy && self.own_epoch.lock().is_none()).then(|| {
             tracing::warn!(
                 "The data directory is a copy, or its file system has changed its inode numbers, as some network and FUSE \
                  mounts do. The cluster skips the producer ids and schema ids that an original may have issued; records \

@@ -36,6 +36,7 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_metadata::{ConfigResource, Delta, MetadataImage};
 use chronik_types::{BrokerEpoch, LogIndex, MonotonicMs, NodeId, Now, Term, TopicId};
+use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::groups::Groups;
@@ -108,8 +109,8 @@ pub struct Controller {
     quorum_maintenance: QuorumMaintenance,
     assignment_lines: AssignmentLines,
     change_lines: ChangeLines,
-    /// Whether this incarnation has registered. A delayed proposal of an earlier one can still replace it.
-    has_registered: AtomicBool,
+    /// The epoch of this incarnation's last registration. A delayed proposal of an earlier one can still replace it.
+    own_epoch: Mutex<Option<BrokerEpoch>>,
     is_registering: AtomicBool,
     waker: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -143,7 +144,7 @@ impl Controller {
             quorum_maintenance: QuorumMaintenance::default(),
             assignment_lines: AssignmentLines::default(),
             change_lines: ChangeLines::default(),
-            has_registered: AtomicBool::new(false),
+            own_epoch: Mutex::default(),
             is_registering: AtomicBool::new(false),
             waker: OnceLock::new(),
         }

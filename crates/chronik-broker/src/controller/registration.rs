@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_metadata::{
-    Command, CommandBatch, Endpoint, MetadataImage, PARITY_FORMAT, ProposalDone, ProposeError,
+    Command, CommandBatch, CommandOutput, Endpoint, MetadataImage, PARITY_FORMAT, ProposalDone, ProposeError,
     RECOVERY_FORMAT, RegisterBroker, SetClusterId, SetPartitionLeader, UnfenceBroker, cluster_identity,
 };
 use chronik_types::{BrokerEpoch, MonotonicMs, Now};
@@ -62,7 +62,7 @@ impl Controller {
         let is_ours = image
             .registration(self.cluster.node_id())
             .is_none_or(|broker| broker.incarnation == self.cluster.incarnation);
-        if is_ours || !self.has_registered.load(Ordering::Acquire) {
+        if is_ours || self.own_epoch.lock().is_none() {
             return None;
         }
         let again = Some(now.monotonic.plus_ms(REGISTRATION_CHECK_MS));
@@ -116,13 +116,15 @@ impl Controller {
         registration.rack.clone_from(&self.cluster.config.rack);
         if self.cluster.is_in_cluster() {
             // A standalone node has no other replica to prefer, so only cluster nodes report data loss.
-            let previous = self.previous_registration();
+            // A delayed registration has counted as a loss or as an older disk. The next one brings the current disk back.
+            let own_epoch = *self.own_epoch.lock();
+            let previous = self.previous_registration().filter(|_| own_epoch.is_none());
             registration.previous_broker_epoch =
                 Some(previous.map_or(UNKNOWN_EPOCH, |registration| registration.epoch.get()));
             registration.is_after_unclean_exit = !self.restart_state.was_graceful;
             let incarnations = previous.iter().flat_map(|registration| &registration.incarnations);
             registration.previous_incarnations = incarnations.copied().map(Into::into).collect();
-            registration.disk_epoch = self.restart_state.disk_epoch.map(BrokerEpoch::get);
+            registration.disk_epoch = own_epoch.or(self.restart_state.disk_epoch).map(BrokerEpoch::get);
             if RECOVERY_FORMAT <= self.cluster.metadata.image().format_version() {
                 let incarnations = self.restart_state.disk_incarnations.iter();
                 registration.disk_incarnations = incarnations.copied().map(Into::into).collect();
@@ -154,7 +156,11 @@ impl Controller {
         self.cluster.metadata.set_broker_incarnation(self.cluster.incarnation);
         let controller = Arc::clone(self);
         let registered: ProposalDone = Box::new(move |outcome| {
-            controller.has_registered.fetch_or(outcome.is_ok(), Ordering::AcqRel);
+            for output in outcome.iter().flat_map(|applied| &applied.outputs) {
+                if let CommandOutput::BrokerRegistered { epoch } = output {
+                    *controller.own_epoch.lock() = Some(*epoch);
+                }
+            }
             done(outcome);
         });
         self.cluster.metadata.propose(CommandBatch::new(commands), registered);

@@ -5,7 +5,8 @@ use std::path::Path;
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_disk::{Crash, Disk};
 use chronik_metadata::{
-    AssignPartition, CreateTopic, Delta, MetadataImage, RegisterBroker, SetPartitionLeader, UpdateIsr,
+    AssignPartition, BrokerDirectories, CreateTopic, Delta, MetadataImage, PartitionKey, RegisterBroker,
+    ReplicaFault, SetBrokerDirectories, SetPartitionLeader, UpdateIsr,
 };
 use chronik_types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 
@@ -67,6 +68,23 @@ fn a_broker_retries_its_registration_until_it_succeeds() {
     assert_eq!(fixture.metadata.release(), 1);
     assert!(fixture.broker.cluster.registered_epoch().is_some());
     assert_eq!(check_registration(), None);
+}
+
+/// The broker has reported a lost replica, so the late registration looks like that of a disk that was replaced.
+#[test]
+fn a_late_registration_does_not_cost_the_last_isr_member_its_place() {
+    let fixture = three_brokers();
+    let broker = fixture.image().broker(NODE).unwrap().clone();
+    let mut directories = BrokerDirectories::default();
+    directories.faults.insert_mut(PartitionKey { topic_id: TopicId(9), index: INDEX }, ReplicaFault::Lost);
+    let mut late = RegisterBroker::new(NODE, 99, broker.endpoints.clone());
+    late.previous_broker_epoch = Some(broker.epoch.get() - 1);
+    apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[NODE], None).into()]);
+    apply(&fixture, vec![SetBrokerDirectories::new(NODE, None, &directories).into(), late.into()]);
+    let isr = || fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().isr.to_vec();
+    assert_eq!(isr(), []);
+    fixture.broker.controller.check_registration(fixture.broker.cluster.clock.now(), &fixture.image());
+    assert_eq!(isr(), [NODE]);
 }
 
 /// Broker 1 was the last ISR member of `shared`, and the others have nearly all records. It restarts with an empty
