@@ -47,7 +47,7 @@ use crate::stats::TrafficCounters;
 
 pub(crate) use appends::Terms;
 pub(crate) use chronik_replication::Confirmation;
-pub(crate) use follower::{Applied, LeaderResponse, position_in};
+pub(crate) use follower::{Applied, LeaderResponse, confirmed_batches, position_in};
 pub(crate) use holes::PASS_HOLE;
 pub(crate) use isr_batcher::IsrBatcher;
 pub(crate) use leadership::Proof;

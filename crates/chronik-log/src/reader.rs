@@ -109,7 +109,7 @@ pub struct ReadResult {
     pub first_offset: Offset,
     /// The offset to read next: the one after the last returned batch, or the requested offset if there is no data.
     pub next_offset: Offset,
-    /// Whether a batch exists but was not returned, because it reaches the upper bound or is too large.
+    /// Whether a batch exists but was not returned, because it reaches the upper bound, is too large or is misplaced.
     pub is_held_back: bool,
     /// The log start offset at the time of the read.
     pub log_start_offset: Offset,
@@ -288,14 +288,20 @@ impl Log {
         };
         let max_bytes = request.max_bytes as u64;
         let first_is_too_large = first.header.size_bytes as u64 > max_bytes;
-        if upper_bound <= first.last_offset() || (first_is_too_large && !request.at_least_one_batch) {
+        // No checksum covers a base offset, so what follows a batch has to confirm a gap before it.
+        let is_misplaced = result.log_end_offset.get() <= first.last_offset()
+            || request.start_offset < first.header.base_offset
+                && (target.next_offset <= first.last_offset()
+                    || is_followed_by(&first, first.last_offset(), &file, target));
+        if is_misplaced
+            || upper_bound <= first.last_offset()
+            || (first_is_too_large && !request.at_least_one_batch)
+        {
             result.is_held_back = true;
             if let Some(previous) = previous {
                 self.reads.ends.insert(previous);
             }
-            if result.log_end_offset.get() <= first.last_offset() {
-                // No valid batch extends beyond the log end offset. The header is corrupt, and no read would ever
-                // return this batch.
+            if is_misplaced {
                 self.report_suspected_corruption(request.start_offset);
             }
             return Ok(Some(result));

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_log::{AppendError, Log, LogError};
-use chronik_protocol::records::BatchHeader;
+use chronik_protocol::records::{BatchHeader, BatchIter};
 use chronik_replication::FetchPosition;
 use chronik_replication::follower::{self, EpochEnd, LocalLog, STORAGE_BACKOFF_MS, Step};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
@@ -235,9 +235,10 @@ impl Partition {
             Step::Append => {
                 self.begin_with_batch(now, &response)?;
                 self.matched_in.store(response.leader_epoch.get(), Ordering::Relaxed);
-                if !response.records.is_empty() {
-                    let len_bytes = response.records.len() as u64;
-                    let appended = self.log.append_as_follower(now, response.records, response.leader_epoch);
+                let records = confirmed_batches(response.records);
+                if !records.is_empty() {
+                    let len_bytes = records.len() as u64;
+                    let appended = self.log.append_as_follower(now, records, response.leader_epoch);
                     if let Err(AppendError::Log(LogError::DiskFull { .. })) = &appended {
                         // Still advance the high watermark and log start offset, so that deletions can free disk space.
                         self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
@@ -365,6 +366,20 @@ impl Partition {
         self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
         self.log.set_high_watermark(high_watermark);
     }
+}
+
+/// Drops a response's last batch if a gap separates it from the previous one.
+///
+/// No checksum covers a base offset, so only the next batch shows whether a gap is real. The dropped batch comes first in
+/// the next response, and the leader's log checks a first batch.
+pub(crate) fn confirmed_batches(mut records: Bytes) -> Bytes {
+    let (mut end, mut unconfirmed_at) = (None, None);
+    for batch in BatchIter::new(&records).map_while(Result::ok) {
+        unconfirmed_at = end.filter(|end| *end < batch.header.base_offset).map(|_| batch.position);
+        end = batch.header.last_offset().map(Offset::next);
+    }
+    records.truncate(unconfirmed_at.unwrap_or(records.len()));
+    records
 }
 
 /// Returns the position from which a follower with `log` fetches in `leader_epoch`.

@@ -119,6 +119,16 @@ fn a_leader_that_cannot_read_past_a_corrupt_batch_still_sends_its_high_watermark
     assert_eq!((code(found.error_code), found.high_watermark, len_bytes), (ErrorCode::None, 1, 0));
 }
 
+/// A flipped bit in the base offset of a response's last batch looks like a gap that compaction has left.
+#[test]
+fn a_follower_stores_a_batch_after_a_gap_only_if_the_next_batch_or_the_leader_confirms_it() {
+    for (offsets, end) in [(&[2, 1 << 40][..], 3), (&[2, 5, 6], 7), (&[2, 5, 9], 6), (&[5], 6)] {
+        let records: Vec<_> = offsets.iter().flat_map(|at| as_stored(batch("value"), *at, 1)).collect();
+        let response = LeaderResponse { records: records.into(), ..empty_response(1, 2, 2) };
+        assert_eq!(apply_response(&follower(), response), (end, 1), "{offsets:?}");
+    }
+}
+
 /// The broker tries the leader first, and then another replica.
 #[test]
 fn a_corrupt_batch_is_overwritten_from_another_replica() {

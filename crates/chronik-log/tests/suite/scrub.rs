@@ -242,6 +242,24 @@ fn corruption_reports_from_readers_are_checked_immediately() {
     }
 }
 
+/// A follower would take the offsets that the batch has passed for a gap, and never fetch them.
+#[test]
+fn a_read_does_not_start_with_a_batch_whose_base_offset_has_grown() {
+    for batches_after in [0, 1] {
+        let node = replica();
+        let mut scrubber =
+            Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
+        let mut now_ms = 0;
+        assert!(pass(&mut scrubber, &mut now_ms).is_empty());
+        let (path, offset) = (segment(0, "log"), bases(&node.disk)[1] - 1 - batches_after);
+        let position = starts(&node, &path)[usize::try_from(offset).unwrap()];
+        let lowest_clear_bit = u8::try_from(!offset & (offset + 1)).unwrap();
+        node.disk.corrupt_reversibly(&path, position + 7, lowest_clear_bit).unwrap();
+        assert!(read_from(&node.log(), offset, 1).is_held_back, "{offset}");
+        assert_eq!(pass(&mut scrubber, &mut now_ms)[0].offset, Offset(offset));
+    }
+}
+
 /// Records are deleted up to the middle of a batch on all replicas. Clients still read the rest of that batch.
 #[test]
 fn a_batch_that_contains_the_log_start_offset_can_be_fetched_for_repair() {

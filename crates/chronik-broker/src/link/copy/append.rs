@@ -18,6 +18,7 @@ use chronik_types::Offset;
 use super::local::{local_header, mirror_log};
 use super::state::Sent;
 use crate::link::{Links, Session};
+use crate::partition::confirmed_batches;
 
 /// Why a partition does not continue with its next fetch.
 pub(super) enum Interruption {
@@ -54,8 +55,8 @@ impl AppendPermit {
         sent: Sent,
         mut data: PartitionData,
     ) -> Result<(), Interruption> {
-        let (Sent { partition, fetch }, records) =
-            (&sent, legacy::convert(data.records.take().unwrap_or_default()));
+        let Sent { partition, fetch } = &sent;
+        let records = legacy::convert(confirmed_batches(data.records.take().unwrap_or_default()));
         let (now, log) = (self.links.now(), mirror_log(partition));
         // The disk is read before the lock that all partitions of the link share is taken.
         let overlaps = fetch.offset < log.end && !records.batches.is_empty();
