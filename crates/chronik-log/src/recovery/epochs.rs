@@ -82,6 +82,21 @@ impl Recovery<'_> {
         }
     }
 
+    /// Adds the new epoch of a batch at `base_offset`. The file knows where epochs begin in a gap after `previous_end`. If it
+    /// lacks this one, the whole gap counts toward it, as on a follower.
+    pub(super) fn add_epoch(&mut self, epoch: i32, previous_end: i64, base_offset: i64) {
+        let latest = self.epochs.latest().map_or(-1, |it| it.epoch);
+        let file = (previous_end < base_offset).then(|| self.read_epochs()).flatten();
+        let file = file.filter(|it| it.epoch_for_offset(base_offset) == Some(epoch)).unwrap_or_default();
+        for entry in file.entries().iter().filter(|it| latest < it.epoch && it.epoch <= epoch) {
+            self.epochs.assign(entry.epoch, entry.start_offset.max(previous_end));
+        }
+        if file.entries().is_empty() {
+            self.epochs.assign(epoch, previous_end);
+        }
+        self.epochs_changed = true;
+    }
+
     /// Reads the epochs of any batches before the first known epoch. Without them, a replica that diverges there could
     /// not be detected. Usually there are no such batches.
     pub(super) fn complete_epochs(&mut self, segments: &[Segment], log_start: i64) -> Result<(), LogError> {

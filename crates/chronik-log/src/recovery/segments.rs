@@ -352,9 +352,7 @@ impl Recovery<'_> {
             return Err(bad("the leader epoch is older than that of an earlier batch"));
         }
         if self.epochs.latest().is_none_or(|entry| entry.epoch < epoch) && epoch >= 0 {
-            // As on a follower, a gap before the batch may have belonged to this epoch.
-            self.epochs.assign(epoch, segment.next_offset);
-            self.epochs_changed = true;
+            self.add_epoch(epoch, segment.next_offset, base_offset);
         }
         if self.producers_end.is_some_and(|end| end <= base_offset) {
             let applied = self.producers.replay(header, marker);

@@ -62,6 +62,27 @@ fn cleaned_after(checkpoint: bool, has_unique_keys: bool) -> Node {
     node
 }
 
+/// Compaction removes the last record of epoch 0. Another replica that still has it must not take it for lost.
+#[test]
+fn recovery_keeps_the_start_of_an_epoch_after_a_compaction_gap() {
+    let node = compacted_node();
+    let log = node.log();
+    log.begin_epoch(LeaderEpoch(0)).unwrap();
+    node.manager.maintain(now_at(5_000));
+    for at in 0..40 {
+        let (epoch, key) = (LeaderEpoch(i32::from(2 <= at)), if at == 1 { 3 } else { at }.to_string());
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(TimestampMs(0), Some(key.as_bytes()), Some(b"some value"), &[]).unwrap();
+        log.begin_epoch(epoch).unwrap();
+        log.append(now_at(0), builder.finish().unwrap(), AppendOrigin::Client, epoch).unwrap();
+    }
+    log.set_high_watermark(log.log_end_offset());
+    log.sync().unwrap();
+    run_cleaner(&node);
+    let epochs = log.newest_epochs(2);
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().newest_epochs(2), epochs);
+}
+
 /// The segment that is deleted on the full disk was cleaned since the checkpoint.
 #[test]
 fn a_cleaned_segment_deleted_on_a_full_disk_is_not_reported_as_lost() {
