@@ -32,9 +32,13 @@ fn started() -> Fixture {
 
 /// Reports a log with these offsets of epoch 1.
 fn report(fixture: &Fixture, node: i32, offsets: Range<i64>) {
+    report_epochs(fixture, node, offsets.clone(), &[(1, offsets.start)]);
+}
+
+fn report_epochs(fixture: &Fixture, node: i32, offsets: Range<i64>, starts: &[(i32, i64)]) {
     let image = fixture.image();
     let leader_epoch = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().leader_epoch;
-    let epochs = vec![EpochStart { epoch: 1, start_offset: offsets.start }];
+    let epochs = starts.iter().map(|&(epoch, start_offset)| EpochStart { epoch, start_offset }).collect();
     let (start_offset, end_offset) = (offsets.start, offsets.end);
     let report = LogReport { broker_id: node, start_offset, end_offset, epochs, gaps: Vec::new() };
     let (key, epoch) =
@@ -44,9 +48,13 @@ fn report(fixture: &Fixture, node: i32, offsets: Range<i64>) {
 
 /// Elects a broker uncleanly, whose log has these offsets.
 fn recover_with(fixture: &Fixture, node: i32, offsets: Range<i64>) {
+    recover_with_epochs(fixture, node, offsets.clone(), &[(1, offsets.start)]);
+}
+
+fn recover_with_epochs(fixture: &Fixture, node: i32, offsets: Range<i64>, starts: &[(i32, i64)]) {
     apply(fixture, vec![SetPartitionLeader::new(TOPIC, INDEX, None).into()]);
     update_isr(fixture, &[5 - node]);
-    report(fixture, node, offsets);
+    report_epochs(fixture, node, offsets, starts);
     let election =
         SetPartitionLeader { unclean: true, ..SetPartitionLeader::new(TOPIC, INDEX, Some(NodeId(node))) };
     let recovered = UpdateIsr::new(TOPIC, INDEX, &[NodeId(node)], None).with_recovery(true);
@@ -126,6 +134,21 @@ fn a_replica_that_is_removed_after_an_unclean_election_reports_only_the_lost_rec
         assert_eq!((reported(&fixture), on_disk(&fixture).len()), (lost.clone(), 6));
         pass(&fixture, LONG_MS);
         assert_eq!((reported(&fixture), on_disk(&fixture)), (lost.clone(), lost));
+    }
+}
+
+/// The elected replica has copied the log after compaction had removed offset 5, and counts it toward epoch 2.
+#[test]
+fn an_elected_log_has_had_all_records_before_an_epoch_that_it_shares() {
+    for (has_matched, lost) in [(true, vec![]), (false, vec![5])] {
+        let fixture = started();
+        elect_leader(&fixture, 3);
+        if has_matched {
+            respond(&fixture, empty_response(0, 6, 6));
+        }
+        recover_with_epochs(&fixture, 3, 0..7, &[(1, 0), (2, 5)]);
+        set_replicas(&fixture, &[2, 3], None);
+        assert_eq!(reported(&fixture), lost);
     }
 }
 

@@ -84,9 +84,10 @@ pub struct ElectedLog {
 }
 
 impl ElectedLog {
-    /// Whether the log lacked a record. `None` if it had deleted or evicted that offset, or has not reported its epoch.
-    fn lacks(&self, epoch: LeaderEpoch, offset: i64) -> Option<bool> {
-        let LogReport { start_offset, end_offset, gaps, .. } = &self.report;
+    /// Whether the log lacked a record that the leader of `matched_in` had. `None` if it had deleted or evicted that offset, or
+    /// has not reported its epoch.
+    fn lacks(&self, epoch: LeaderEpoch, offset: i64, matched_in: LeaderEpoch) -> Option<bool> {
+        let LogReport { start_offset, end_offset, epochs, gaps, .. } = &self.report;
         if epoch.get() < self.first_epoch {
             return None;
         }
@@ -95,7 +96,10 @@ impl ElectedLog {
         {
             return Some(true);
         }
-        self.report.epoch_at(offset).filter(|_| *start_offset <= offset).map(|own| own != epoch.get())
+        let own = self.report.epoch_at(offset).filter(|_| *start_offset <= offset)?;
+        // A follower counts a compaction gap toward the next epoch. But it has matched each leader of its epochs until then.
+        let has_matched = own <= matched_in.get() && epochs.iter().any(|it| it.epoch == matched_in.get());
+        Some(own != epoch.get() && !has_matched)
     }
 }
 
@@ -226,7 +230,7 @@ impl PartitionImage {
             return true;
         }
         let mut later = self.elected_logs.iter().rev().take_while(|it| since.get() < it.leader_epoch);
-        later.find_map(|it| it.lacks(epoch, offset.get())).unwrap_or(false)
+        later.find_map(|it| it.lacks(epoch, offset.get(), since)).unwrap_or(false)
     }
 
     /// The lowest log end offset with which such a leader was elected after `epoch`, if it has reported one.
