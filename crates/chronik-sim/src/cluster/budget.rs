@@ -7,17 +7,19 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::AddAssign;
+use std::path::Path;
 use std::sync::Arc;
 
 use chronik_broker::Clock as _;
 use chronik_disk::Disk as _;
 use chronik_log::Log;
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::{MetadataLog as _, PartitionImage};
 use chronik_protocol::records::BatchIter;
 use chronik_types::{LeaderEpoch, LogIndex, NodeId, Offset, PartitionIndex};
 
 use super::checkers::{PartitionKey, stored};
-use super::corruption::{FlippedBit, contents, last_base_offset, segments};
+use super::corruption::{FlippedBit, contents, files_in, last_base_offset, segments};
+use super::disks::{DiskOutage, LOG_DIRS};
 use super::effects::position;
 use super::node::Node;
 use super::plan::Plan;
@@ -160,6 +162,16 @@ impl Node {
         self.damages.iter().any(|it| it.is_in_batch)
     }
 
+    /// Whether it has set-aside files that it deletes if its disk is full.
+    fn has_pending_files(&self) -> bool {
+        let mut files = LOG_DIRS.into_iter().flat_map(|dir| files_in(&self.disk, Path::new(dir), true));
+        files.any(|path| path.extension().is_some_and(|it| it == "pending"))
+    }
+
+    fn has_full_disk(&self) -> bool {
+        0 < self.full_until_ms || self.outage.is_some_and(DiskOutage::is_full)
+    }
+
     /// Its log of a partition, if it is running and has one.
     pub(super) fn log(&self, key: PartitionKey) -> Option<Arc<Log>> {
         let is_wanted = |log: &Arc<Log>| PartitionKey::of(log) == key;
@@ -203,6 +215,20 @@ impl World {
         self.follow_repairs();
         self.plan.is_flushed
             && self.nodes.iter().flat_map(|it| &it.damages).all(|it| it.scope == Scope::Unsynced)
+            && !self.nodes.iter().any(|it| it.has_full_disk() && it.has_pending_files())
+    }
+
+    /// Whether a disk of this node may fill up now. It then deletes its removed replicas at once (ADR 95), and beyond the
+    /// budget, they may have the last copy of a record.
+    pub(super) fn admits_full_disk(&self, node: usize) -> bool {
+        self.partitions_beyond_budget().next().is_none() || !self.nodes[node].has_pending_files()
+    }
+
+    fn partitions_beyond_budget(&self) -> impl Iterator<Item = (PartitionKey, &PartitionImage)> {
+        self.checkers.partition_states().filter(|(key, state)| {
+            let damaged = state.replicas.iter().filter(|it| self.nodes[position(**it)].is_damaged(*key));
+            self.min_insync(*key) <= damaged.count()
+        })
     }
 
     fn dir_name(&self, key: PartitionKey) -> String {
@@ -283,10 +309,7 @@ impl World {
             self.counts.budget.damaged = self.counts.budget.inside;
         }
         let id = self.nodes[node].id;
-        let states = self.checkers.partition_states().filter(|(key, state)| {
-            let damaged = state.replicas.iter().filter(|it| self.nodes[position(**it)].is_damaged(*key));
-            state.replicas.contains(&id) && self.min_insync(*key) <= damaged.count()
-        });
+        let states = self.partitions_beyond_budget().filter(|(_, state)| state.replicas.contains(&id));
         for key in states.map(|(key, _)| key).collect::<Vec<_>>() {
             self.checkers.budget_exceeded(key);
         }

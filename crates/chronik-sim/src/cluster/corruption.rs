@@ -161,7 +161,11 @@ fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 
-fn files_in(disk: &SimDisk, dir: &Path, needs_bytes: bool) -> impl Iterator<Item = PathBuf> + use<> {
+pub(super) fn files_in(
+    disk: &SimDisk,
+    dir: &Path,
+    needs_bytes: bool,
+) -> impl Iterator<Item = PathBuf> + use<> {
     let (entries, dir) = (disk.read_dir(dir).unwrap_or_default().into_iter(), dir.to_owned());
     entries
         .filter(move |it| !it.is_dir && (0 < it.len_bytes || !needs_bytes))

@@ -32,6 +32,12 @@ pub(super) struct DiskOutage {
     until_ms: u64,
 }
 
+impl DiskOutage {
+    pub(super) fn is_full(self) -> bool {
+        self.kind == OutageKind::Full
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OutageKind {
     Full,
@@ -134,6 +140,7 @@ impl World {
             && !is_quiet
             && self.nodes[node].outage.is_none()
             && self.nodes[node].serving().is_some()
+            && self.admits_full_disk(node)
         {
             self.begin_disk_outage(node);
         }
@@ -163,7 +170,7 @@ impl World {
         let node = &mut self.nodes[position];
         self.trace.record(format_args!("{} FAULT {outage:?} at node {}", self.now_ms, node.id));
         node.outage = Some(outage);
-        let is_full = outage.kind == OutageKind::Full;
+        let is_full = outage.is_full();
         if is_full {
             node.apply_outage();
         } else {

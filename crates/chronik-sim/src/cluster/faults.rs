@@ -127,6 +127,7 @@ impl World {
                 self.damage(node, Scope::Unsynced, |_| {});
                 return false;
             }
+            Fault::DiskFull if !self.admits_full_disk(node) => return false,
             Fault::DiskFull => {
                 let free = self.rng.below(3_000);
                 let until_ms = self.now_ms + 100 + self.rng.below(1_500);
