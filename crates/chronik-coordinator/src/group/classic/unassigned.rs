@@ -40,12 +40,16 @@ pub(super) struct TopicWatch {
 }
 
 impl Group {
-    /// Reads the subscriptions of a new generation. The topics that are new to the group count as offered.
+    /// Reads the subscriptions of a new generation. A topic that is new to the group counts as offered if the leader
+    /// subscribes to it. Otherwise, the leader may assign it from outdated metadata, and never look again.
     pub(super) fn update_subscribed_topics(&mut self, catalog: &SharedCatalog) {
         let before = self.subscribed_topics.take().unwrap_or_default();
         self.subscribed_topics = self.compute_subscribed_topics();
+        let leader = self.leader.as_deref().and_then(|id| self.member(id)).zip(self.protocol_name.as_deref());
+        let watched = leader.and_then(|(it, protocol)| topics_of(&it.metadata(protocol))).unwrap_or_default();
         for (name, offered) in self.subscribed_topics.iter_mut().flatten() {
-            *offered = before.get(name).copied().unwrap_or_else(|| catalog.topic(name));
+            let first = || catalog.topic(name).filter(|_| watched.contains(name));
+            *offered = before.get(name).copied().unwrap_or_else(first);
         }
         self.topic_watch =
             TopicWatch { tried: std::mem::take(&mut self.topic_watch.tried), ..TopicWatch::default() };

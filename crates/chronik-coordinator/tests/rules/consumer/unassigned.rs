@@ -43,7 +43,11 @@ struct Pair {
 
 impl Pair {
     fn new(protocol_type: &'static str, assigned: &[i32]) -> Self {
-        let subscriptions = [subscription(&["t1"], &[]), subscription(&["t0"], &[])];
+        Self::with_leader_of(&["t1"], protocol_type, assigned)
+    }
+
+    fn with_leader_of(topics: &[&str], protocol_type: &'static str, assigned: &[i32]) -> Self {
+        let subscriptions = [subscription(topics, &[]), subscription(&["t0"], &[])];
         let mut pair = Self {
             group: Group::new(),
             protocol_type,
@@ -225,8 +229,18 @@ fn new_partition_that_the_leader_assigns_causes_no_second_rebalance() {
 }
 
 #[test]
+fn leader_that_misses_a_topic_of_another_member_in_its_first_assignment_is_asked_again() {
+    for assigned in [&[][..], &[0]] {
+        let mut pair = Pair::new("consumer", assigned);
+        assert!(pair.is_rebalancing());
+        pair.rebalance(ALL);
+        assert!(!pair.rebalances_after(GRACE_MS));
+    }
+}
+
+#[test]
 fn partition_that_the_assignor_leaves_out_is_offered_once_by_each_coordinator() {
-    let mut pair = Pair::new("consumer", &[0]);
+    let mut pair = Pair::with_leader_of(&["t0"], "consumer", &[0]);
     let assert_quiet = |pair: &mut Pair| {
         assert!(
             !pair.join(1, false) && !pair.rolling_restart_rebalances() && !pair.rebalances_after(GRACE_MS)
