@@ -490,7 +490,11 @@ impl LogManager {
                 if !matches!(error, LogError::DiskFull { .. }) {
                     self.shared.report_data_loss();
                 }
-                if let Some(failed) = self.failed.write().get_mut(partition) {
+                let failed = self.failed.read().get(partition).cloned();
+                if failed.is_some_and(|failed| self.dirs.check_removed(partition, &failed)) {
+                    self.failed.write().remove(partition);
+                    self.shared.wake_dir_listener();
+                } else if let Some(failed) = self.failed.write().get_mut(partition) {
                     failed.end_attempt(error);
                 }
             }

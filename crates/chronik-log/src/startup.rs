@@ -76,6 +76,8 @@ pub(crate) struct FailedLog {
     /// The prior state, for the next attempt or the next process. Nothing else writes to the partition's directory, so
     /// this stays valid however other logs change.
     prior: PriorState,
+    /// The topic id, if the log should have records.
+    pub(crate) expected: Option<TopicId>,
     is_waiting: bool,
     config: Arc<LogConfig>,
     now: Now,
@@ -199,7 +201,7 @@ impl StartingLogManager {
         let at = self.next_task.fetch_add(1, Ordering::Relaxed);
         let Some(task) = self.tasks.get(at).and_then(|task| task.lock().take()) else { return false };
         let emptied = self.dirs.check_emptied(&task);
-        let Task { dir, partition, prior, .. } = task;
+        let Task { dir, partition, prior, expected } = task;
         if let Some(topic_id) = emptied {
             tracing::warn!(dir = %dir.path.display(), %partition, "data was lost: all files of a non-empty partition are missing");
             self.dirs.shared.report_data_loss();
@@ -224,7 +226,7 @@ impl StartingLogManager {
                 }
                 // If there seemed to be enough space, back off as after any other failed attempt.
                 let attempt = if is_waiting { Attempt::WhenSpaceIsFree } else { Attempt::AfterBackoff };
-                let failed = FailedLog { error, dir, prior, is_waiting, config, now, attempt };
+                let failed = FailedLog { error, dir, prior, expected, is_waiting, config, now, attempt };
                 self.recovered.lock().failed.insert(partition, failed);
             }
         }

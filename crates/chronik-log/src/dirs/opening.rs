@@ -19,8 +19,8 @@ use super::LogDirs;
 use super::identity::DirIdentity;
 use super::placement::{DirId, Entry, KnownDir, Placement};
 use crate::dir::Shared;
-use crate::startup::Recovered;
 use crate::startup::listing::{self, Listing, Task};
+use crate::startup::{FailedLog, Recovered};
 use crate::{LogError, ManagerOptions, names};
 
 /// The id of a directory and its identity file, or why that cannot be read.
@@ -293,6 +293,19 @@ impl LogDirs {
         let topic_id = task.emptied()?;
         self.at(&task.dir.path)?.keep_missing(task.prior.checkpoint.clone(), &task.prior.journal_entries);
         Some(topic_id)
+    }
+
+    /// Records that the directory of a failed log is gone, as the next start would. Returns false if it exists.
+    pub(crate) fn check_removed(&self, partition: &TopicPartition, failed: &FailedLog) -> bool {
+        let is_removed = !self.disk.exists(&failed.dir().partition_path(partition)).unwrap_or(true);
+        let Some(dir) = self.at(&failed.dir().path).filter(|_| is_removed) else { return false };
+        if failed.expected.is_some() {
+            tracing::warn!(dir = %failed.dir().path.display(), %partition, "data was lost: the directory of a non-empty partition is missing");
+            dir.keep_missing(failed.prior().checkpoint.clone(), &failed.prior().journal_entries);
+        }
+        let entry = failed.expected.map(|topic_id| Entry::new(topic_id, DirId::MISSING));
+        self.shared.place(|table| table.set(partition, entry));
+        true
     }
 
     /// Renames a copy that is not current, so that no later log takes over its files.

@@ -245,6 +245,18 @@ fn a_deleted_log_that_cannot_be_renamed_is_not_served_and_is_removed_later() {
     assert_eq!(next().unwrap().log_end_offset(), Offset(0));
 }
 
+/// An operator may free the disk by deleting the partition's directory.
+#[test]
+fn a_log_whose_directory_is_removed_while_it_waits_counts_as_missing() {
+    let (node, _gate) = waiting();
+    node.disk.remove_dir_all(&partition_dir()).unwrap();
+    node.manager.maintain(now_at(1_000));
+    assert!(node.manager.has_lost_records() && !node.manager.is_failed(&partition()));
+    assert_eq!(node.manager.dirs().missing(), [(partition(), TOPIC_ID)]);
+    node.manager.release(&partition(), TOPIC_ID);
+    assert_eq!(node.log().log_end_offset(), Offset(0));
+}
+
 /// An attempt reads the whole log, which may take minutes. The backoff starts after it ends.
 #[test]
 fn a_recovery_that_fails_on_a_full_disk_is_retried_after_a_backoff() {
