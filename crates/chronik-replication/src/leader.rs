@@ -284,7 +284,8 @@ impl Leader {
     /// Whether the high watermark has reached the start offset of this leader epoch. Until then the latest committed
     /// offset is unknown, and requests for it fail with `OFFSET_NOT_AVAILABLE` (KIP-207).
     pub fn is_epoch_start_committed(&self) -> bool {
-        self.high_watermark >= self.epoch_start_offset
+        // A limit admits followers, but does not show that earlier leaders have committed nothing after it.
+        self.high_watermark >= self.epoch_start_offset.max(self.led_from)
     }
 
     /// The effective minimum ISR: `min.insync.replicas`, capped at the number of replicas that are not in their initial
@@ -525,8 +526,8 @@ impl Leader {
         self.pending.clone().filter(|pending| pending.partition_epoch == partition_epoch)
     }
 
-    /// Lets a replica join the ISR at `offset`, although this leader's epoch began later. The caller knows that no later
-    /// record is committed. Returns whether this changes anything.
+    /// Lets a replica join the ISR at `offset`, although this leader's epoch began later. The caller knows that no replica
+    /// has the records from there on. Returns whether this changes anything.
     pub fn limit_epoch_start(&mut self, offset: Offset) -> bool {
         let is_lower = offset < self.epoch_start_offset;
         self.epoch_start_offset = self.epoch_start_offset.min(offset);

@@ -34,6 +34,11 @@ impl Partition {
         uploaded_end.filter(|_| !self.log.config().cleanup_policy.compact).unwrap_or(Offset::ZERO)
     }
 
+    /// The end of the uploaded records that a new leader adopts, also those of a compacted log.
+    fn adoptable_end(&self, image: &MetadataImage) -> Offset {
+        Offset(image.remote_head(self.key()).map_or(0, |head| head.end_offset()))
+    }
+
     /// The first offset of the gaps that the bucket lacks too.
     fn first_unavailable(&self, gaps: &[Range<Offset>]) -> Option<Offset> {
         let uploaded_end = self.uploaded_end();
@@ -106,8 +111,7 @@ impl Partition {
         if self.read_only_mirror(image).is_some() {
             return self.log.forget_lost_tail();
         }
-        let uploaded_end = Offset(image.remote_head(self.key()).map_or(0, |head| head.end_offset()));
-        let elected_end = state.elected_end_after(tail.epoch).map(|end| end.max(uploaded_end));
+        let elected_end = state.elected_end_after(tail.epoch).map(|end| end.max(self.adoptable_end(image)));
         if let Some(lost) = self.log.settle_lost_tail(own_end.into_iter().chain(elected_end).min()) {
             tracing::error!(
                 "{}-{} has lost the committed offsets {} to {}, and its leader lacks them. New records reuse them",
@@ -144,13 +148,15 @@ impl Partition {
     }
 
     /// Lets a follower join the ISR at `offset`, where a gap keeps it from reaching this leader's epoch.
-    fn admit_followers_at(&self, offset: Offset) {
+    fn admit_followers_at(&self, image: &MetadataImage, offset: Offset) {
         let led_from =
             self.replicas.lock().leader().and_then(|it| it.limit_epoch_start(offset).then(|| it.led_from()));
         let Some(led_from) = led_from else { return };
         // The high watermark lags for earlier leaders' records, so only the followers' logs suggest that they were uncommitted.
-        if offset < led_from {
-            self.report_lost_from(offset);
+        // The next leader adopts the uploaded ones.
+        let lost_from = offset.max(self.adoptable_end(image));
+        if lost_from < led_from {
+            self.report_lost_from(lost_from);
         }
         self.subscribers.mark_changed();
     }
@@ -185,7 +191,7 @@ impl Partition {
                 return Ok(());
             };
             if kept_end < last.end && self.is_uncommitted_from(image, kept_end) {
-                self.admit_followers_at(kept_end);
+                self.admit_followers_at(image, kept_end);
                 return Ok(());
             }
             if first < kept_end || self.is_copied_by_link(image) {

@@ -53,6 +53,17 @@ fn fetch(leader: &mut Leader, now_ms: u64, node: i32, offset: i64) -> Effects {
     leader.on_fetch(at(now_ms), fetch)
 }
 
+/// The next leader may get the later records from the bucket.
+#[test]
+fn a_limited_epoch_start_admits_a_follower_but_is_not_the_latest_offset() {
+    let mut leader = leader(&[1], 82, 0, 2);
+    assert!(leader.limit_epoch_start(Offset(7)));
+    assert!(fetch(&mut leader, 1, 2, 7).propose.is_some());
+    change(&mut leader, at(2), &[1, 2], &[], 8);
+    fetch(&mut leader, 3, 2, 7);
+    assert_eq!((leader.high_watermark(), leader.is_epoch_start_committed()), (Offset(7), false));
+}
+
 /// Applies a new ISR and ELR from the metadata log.
 fn change(leader: &mut Leader, now: MonotonicMs, isr: &[i32], elr: &[i32], partition_epoch: i32) -> Effects {
     let term = LeaderPartitionState {
