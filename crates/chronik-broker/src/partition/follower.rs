@@ -97,8 +97,10 @@ impl Partition {
         replacement: Replacement,
     ) -> Result<(), LogError> {
         let is_compacted = self.log.config().cleanup_policy.compact;
-        // A member of the ISR or ELR truncates only uncommitted records, which are not compacted.
-        let may_have_cleaned = self.role().may_truncate() && self.log.may_have_cleaned(offset);
+        // Uncommitted records are not compacted. A member of the ISR or ELR truncates no others.
+        let may_have_cleaned = self.role().may_truncate()
+            && self.log.may_have_cleaned(offset)
+            && !(replacement.diverges && self.is_diverging_tail_uncommitted(offset));
         let restarts =
             is_compacted && (offset < self.high_watermark() || may_have_cleaned) && !replacement.has_gaps;
         if restarts {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use chronik_log::{Dropped, Evidence, LogError};
-use chronik_metadata::{GUARANTEE_FORMAT, RECOVERY_FORMAT};
+use chronik_metadata::{GUARANTEE_FORMAT, PartitionImage, RECOVERY_FORMAT};
 use chronik_types::{LeaderEpoch, Now, Offset};
 
 use super::Partition;
@@ -32,15 +32,11 @@ impl Partition {
         let Some(state) = self.state_in(&image).filter(|_| RECOVERY_FORMAT <= image.format_version()) else {
             return remove();
         };
-        let (log_end, high_watermark) = (self.log.log_end_offset(), self.high_watermark());
-        // Any record from before a recovery may have been committed. If the leader lacks the records of a gap too, the
-        // later ones were lost with them.
-        let recovered_end = state.recovery_epoch.map_or(Offset::ZERO, |epoch| self.start_of_epoch(epoch));
-        let gaps_end = self.log.gaps().last().map_or(Offset::ZERO, |gap| gap.end);
+        let (log_end, high_watermark, gaps_end) =
+            (self.log.log_end_offset(), self.high_watermark(), self.gaps_end());
         // A link truncates a mirror's committed records on purpose.
         let is_mirror = self.read_only_mirror(&image).is_some();
-        let committed_end =
-            if is_mirror { Offset::ZERO } else { high_watermark.max(recovered_end).max(gaps_end) };
+        let committed_end = if is_mirror { Offset::ZERO } else { self.committed_end(state) };
         let evidence = (GUARANTEE_FORMAT <= image.format_version())
             .then(|| Evidence { committed_end, matched_in: self.matched_in() });
         let head = image.remote_head(self.key()).filter(|head| head.is_tiered);
@@ -59,6 +55,25 @@ impl Partition {
             self.had_leader_gaps.store(replacement.has_gaps, Ordering::Release);
         }
         self.log.set_aside(now, &Dropped { from, kept, evidence, may_copy: true }, remove)
+    }
+
+    fn gaps_end(&self) -> Offset {
+        self.log.gaps().last().map_or(Offset::ZERO, |gap| gap.end)
+    }
+
+    /// The end of the records that count as committed, even if the leader lacks them. Any record from before a recovery may
+    /// be one. If the leader lacks the records of a gap too, the later ones were lost with them.
+    fn committed_end(&self, state: &PartitionImage) -> Offset {
+        self.high_watermark().max(self.recovered_end(state)).max(self.gaps_end())
+    }
+
+    /// Whether the records from `offset` on were never committed, given that the leader lacks them.
+    pub(super) fn is_diverging_tail_uncommitted(&self, offset: Offset) -> bool {
+        let image = self.services.metadata.image();
+        RECOVERY_FORMAT <= image.format_version()
+            && self.read_only_mirror(&image).is_none()
+            && self.state_in(&image).is_some_and(|state| self.committed_end(state) <= offset)
+            && !self.predates_untrusted_leader()
     }
 
     /// Whether a leader that may have lost records was elected after this log last matched a leader's.

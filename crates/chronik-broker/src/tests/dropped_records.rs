@@ -13,6 +13,7 @@ use chronik_protocol::records::BatchIter;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset};
 
 use super::followers::{as_stored, batch, diverging, empty_response, restart_with_hole, update_isr};
+use super::gaps::use_small_segments;
 use super::leadership::{INDEX, TOPIC, apply, elect_leader};
 use super::reassignment::has_stray;
 use super::set_aside::{follower, list, records, respond, set_replicas, settled};
@@ -97,6 +98,28 @@ fn an_ordinary_failover_sets_nothing_aside_and_neither_does_retention() {
         elect_leader(&fixture, 3);
         assert_ne!(respond(&fixture, response), 6);
         assert_eq!(on_disk(&fixture), [0; 0]);
+    }
+}
+
+/// Otherwise the leader has the only copy of the committed records, and may have a corrupt one.
+#[test]
+fn a_compacted_log_keeps_its_committed_records_if_only_uncommitted_segments_diverge() {
+    for (is_trusted, end) in [(true, 4), (false, 0)] {
+        let fixture = started();
+        let topic = ConfigResource::Topic("shared".into());
+        apply(&fixture, vec![SetConfig::new(&topic, "cleanup.policy", Some("compact".to_owned())).into()]);
+        let partition = fixture.partition("shared", 0);
+        use_small_segments(&partition);
+        respond(&fixture, LeaderResponse { records: records(6..10), ..empty_response(0, 6, 3) });
+        assert!(
+            partition.log().config().cleanup_policy.compact && partition.log().may_have_cleaned(Offset(4))
+        );
+        if is_trusted {
+            elect_leader(&fixture, 3);
+        } else {
+            recover_with(&fixture, 3, 0..4);
+        }
+        assert_eq!(respond(&fixture, diverging(0, 10, (1, 4))), end);
     }
 }
 
