@@ -120,9 +120,18 @@ fn other(index: i32) -> TopicPartition {
 /// A node with a log of 40 records whose recovery is waiting for disk space, and another log that is not. The disk has
 /// space again. Also returns the gate for the waiting log's reads.
 fn waiting() -> (Node, Arc<Gate>) {
+    waiting_after(false)
+}
+
+fn waiting_after(is_synced: bool) -> (Node, Arc<Gate>) {
     let node = Node::new(LogConfig { segment_bytes: 1_000, ..LogConfig::default() });
     append_values(&node.log(), 40);
     node.manager.get_or_create(&other(0), TopicId(9), Arc::clone(&node.config)).unwrap();
+    if is_synced {
+        node.log().sync().unwrap();
+        node.manager.maintain(now_at(10_000));
+        node.disk.remove_file(&segment(0, "timeindex")).unwrap();
+    }
     let Node { disk, config, manager } = node;
     disk.crash(Crash::Process);
     drop(manager);
@@ -248,13 +257,15 @@ fn a_deleted_log_that_cannot_be_renamed_is_not_served_and_is_removed_later() {
 /// An operator may free the disk by deleting the partition's directory.
 #[test]
 fn a_log_whose_directory_is_removed_while_it_waits_counts_as_missing() {
-    let (node, _gate) = waiting();
-    node.disk.remove_dir_all(&partition_dir()).unwrap();
-    node.manager.maintain(now_at(1_000));
-    assert!(node.manager.has_lost_records() && !node.manager.is_failed(&partition()));
-    assert_eq!(node.manager.dirs().missing(), [(partition(), TOPIC_ID)]);
-    node.manager.release(&partition(), TOPIC_ID);
-    assert_eq!(node.log().log_end_offset(), Offset(0));
+    for is_synced in [true, false] {
+        let (node, _gate) = waiting_after(is_synced);
+        node.disk.remove_dir_all(&partition_dir()).unwrap();
+        node.manager.maintain(now_at(1_000));
+        assert!(node.manager.has_lost_records() && node.manager.failed().is_empty());
+        assert_eq!(node.manager.dirs().missing() == [(partition(), TOPIC_ID)], is_synced);
+        node.manager.release(&partition(), TOPIC_ID);
+        assert_eq!(node.log().log_end_offset(), Offset(0));
+    }
 }
 
 /// An attempt reads the whole log, which may take minutes. The backoff starts after it ends.
