@@ -140,7 +140,6 @@ impl World {
             && !is_quiet
             && self.nodes[node].outage.is_none()
             && self.nodes[node].serving().is_some()
-            && self.admits_full_disk(node)
         {
             self.begin_disk_outage(node);
         }
@@ -167,6 +166,9 @@ impl World {
             kind: kinds[self.rng.index(kind_count)],
             until_ms: self.now_ms + 100 + self.rng.below(2_500),
         };
+        if outage.is_full() && !self.admits_full_disk(position) {
+            return;
+        }
         let node = &mut self.nodes[position];
         self.trace.record(format_args!("{} FAULT {outage:?} at node {}", self.now_ms, node.id));
         node.outage = Some(outage);
