@@ -87,11 +87,11 @@ impl Recovery<'_> {
     pub(super) fn add_epoch(&mut self, epoch: i32, previous_end: i64, base_offset: i64) {
         let latest = self.epochs.latest().map_or(-1, |it| it.epoch);
         let file = (previous_end < base_offset).then(|| self.read_epochs()).flatten();
-        let file = file.filter(|it| it.epoch_for_offset(base_offset) == Some(epoch)).unwrap_or_default();
-        for entry in file.entries().iter().filter(|it| latest < it.epoch && it.epoch <= epoch) {
-            self.epochs.assign(entry.epoch, entry.start_offset.max(previous_end));
-        }
-        if file.entries().is_empty() {
+        if let Some(file) = file.filter(|it| it.epoch_for_offset(base_offset) == Some(epoch)) {
+            for entry in file.entries().iter().filter(|it| latest < it.epoch && it.epoch <= epoch) {
+                self.epochs.assign(entry.epoch, entry.start_offset.max(previous_end));
+            }
+        } else {
             self.epochs.assign(epoch, previous_end);
         }
         self.epochs_changed = true;
