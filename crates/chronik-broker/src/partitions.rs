@@ -327,12 +327,13 @@ impl Partitions {
 
     /// Closes a partition whose log directory is offline or lost, so that its next use creates an empty log elsewhere.
     pub(crate) fn release(&self, name: &TopicPartition, topic_id: TopicId) {
+        let now = self.cluster.clock.now();
         if let Some(partition) = self.get(topic_id, name.partition) {
-            partition.mark_reassigned(self.cluster.clock.now());
+            partition.mark_reassigned(now);
         }
         let _changing = self.lock_changing();
         self.close((topic_id, name.partition));
-        self.logs.release(name, topic_id);
+        self.logs.release(now, name, topic_id);
     }
 
     /// Whether a topic was deleted, and its logs are not removed yet.

@@ -269,9 +269,12 @@ impl LogManager {
     }
 
     /// Gives up a replica whose directory is offline or missing, so that an empty one can take its place. Its files
-    /// are not touched. Does nothing if the partition is available, or belongs to another topic.
-    pub fn release(&self, partition: &TopicPartition, topic_id: TopicId) {
+    /// are kept. Does nothing if the partition is available, or belongs to another topic.
+    pub fn release(&self, now: Now, partition: &TopicPartition, topic_id: TopicId) {
         let _locks = (self.removing.lock(), self.creating.lock());
+        if topic_id == TopicId::ZERO {
+            self.dirs.retire_duplicates(partition, now);
+        }
         let is_recovering = self.failed.read().get(partition).is_some_and(FailedLog::is_being_recovered);
         if !is_recovering
             && self.dirs.unavailable_entry(partition).is_some_and(|entry| entry.topic_id == topic_id)

@@ -128,7 +128,7 @@ impl Controller {
                 }
                 Some(_) | None => {}
             }
-            logs.release(&name, topic_id);
+            logs.release(self.cluster.clock.now(), &name, topic_id);
         }
         let mut state = self.directory_reports.0.lock();
         if let Some(reason) = wait_reason.as_ref().filter(|_| state.wait_reason != wait_reason) {

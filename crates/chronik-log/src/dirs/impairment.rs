@@ -16,7 +16,7 @@ use crate::journal::JournalEntryKind;
 pub enum Impairment {
     /// Its directory has failed or could not be opened, or its log could not be recovered.
     Offline,
-    /// Its directory was replaced by an empty one, or is no longer configured.
+    /// Its directory was replaced by an empty one, or is no longer configured, or it is unknown which copy is current.
     Lost,
     /// Its disk is full.
     Full,
@@ -42,7 +42,7 @@ impl LogDirs {
 
     /// Whether the partition's directory is offline or lost, or it is unknown which of its copies is current.
     pub(crate) fn is_unavailable(&self, partition: &TopicPartition) -> bool {
-        self.duplicates.contains_key(partition) || self.unavailable_entry(partition).is_some()
+        self.duplicates.lock().contains_key(partition) || self.unavailable_entry(partition).is_some()
     }
 
     /// Fails if a partition without a log has files that cannot be reached, so that no empty log replaces them.
@@ -54,7 +54,7 @@ impl LogDirs {
         if self.is_placement_incomplete() {
             return Err(LogError::directory("it is not known yet which replicas were on the replaced disk"));
         }
-        self.duplicates.get(partition).cloned().map_or(Ok(()), Err)?;
+        self.duplicates.lock().get(partition).map_or(Ok(()), |(error, _)| Err(error.clone()))?;
         let Some(entry) = self.unavailable_entry(partition) else { return Ok(()) };
         if ![topic_id, TopicId::ZERO].contains(&entry.topic_id) {
             return Err(LogError::InconsistentTopicId { found: entry.topic_id, expected: topic_id });
@@ -101,12 +101,13 @@ impl LogDirs {
     /// See [`LogManager::impaired_version`](crate::LogManager::impaired_version).
     pub(crate) fn impaired_version(&self, failed_count: usize) -> Option<u64> {
         let failed_count = if self.are_several() { failed_count as u64 } else { 0 };
+        let duplicate_count = self.duplicates.lock().len() as u64;
         let table = self.shared.placement.table();
         let is_impaired =
             0 < failed_count || table.counts().keys().any(|id| self.impairment_of(*id).is_some());
         let offline_count = (self.open.len() - self.online().count()) as u64;
-        (is_impaired || !self.duplicates.is_empty()).then(|| {
-            (failed_count << 40)
+        (is_impaired || 0 < duplicate_count).then(|| {
+            ((failed_count + duplicate_count) << 40)
                 + table.version()
                 + offline_count
                 + self.full_change_count.load(Ordering::Acquire)
@@ -118,7 +119,8 @@ impl LogDirs {
         &self,
         failed: &BTreeSet<TopicPartition>,
     ) -> Vec<(TopicPartition, TopicId, Impairment)> {
-        let duplicates = self.duplicates.keys().map(|it| (it.clone(), TopicId::ZERO, Impairment::Offline));
+        let duplicates: Vec<_> =
+            self.duplicates.lock().keys().map(|it| (it.clone(), TopicId::ZERO, Impairment::Lost)).collect();
         let table = self.shared.placement.table();
         let placed = table.entries().iter().filter_map(|(partition, entry)| {
             let impairment = if entry.dir != DirId::SOLE && failed.contains(partition) {
@@ -148,7 +150,7 @@ impl LogDirs {
         replicas: impl Iterator<Item = (TopicPartition, TopicId)>,
     ) -> Result<usize, LogError> {
         let mut lost_count = 0;
-        for (partition, topic_id) in replicas.filter(|(it, _)| !self.duplicates.contains_key(it)) {
+        for (partition, topic_id) in replicas.filter(|(it, _)| !self.duplicates.lock().contains_key(it)) {
             self.shared.place(|table| {
                 if table.get(&partition).is_none_or(|entry| entry.dir == DirId::MISSING) {
                     table.set(&partition, Some(Entry::new(topic_id, DirId::MISSING)));

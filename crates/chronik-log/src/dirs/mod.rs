@@ -28,6 +28,7 @@ use crate::checkpoint::delta::DeltaFile;
 use crate::dir::{LogDir, Shared};
 use crate::journal::{JournalEntry, JournalEntryKind};
 use crate::maintenance::{DirSchedule, Job};
+use crate::startup::listing::Task;
 use identity::DirIdentity;
 use placement::DirId;
 
@@ -120,8 +121,8 @@ pub struct LogDirs {
     unusable: Vec<(PathBuf, Arc<str>)>,
     /// The ids that were last seen at those paths.
     unusable_ids: Vec<DirId>,
-    /// The partitions with several copies, none of which is known to be current.
-    duplicates: BTreeMap<TopicPartition, LogError>,
+    /// The partitions with several copies, none of which is known to be current, and the error that says so.
+    duplicates: Mutex<BTreeMap<TopicPartition, (LogError, Vec<Task>)>>,
     rules: Mutex<Arc<DirRules>>,
     cluster_id: Mutex<Option<String>>,
     /// The directories requested for partitions that have no log yet.
@@ -144,7 +145,7 @@ impl LogDirs {
             open: Arc::default(),
             unusable: Vec::new(),
             unusable_ids: Vec::new(),
-            duplicates: BTreeMap::new(),
+            duplicates: Mutex::default(),
             rules: Mutex::default(),
             cluster_id: Mutex::new(shared.options.dirs.cluster_id.clone()),
             preferred: Mutex::default(),

@@ -5,7 +5,7 @@
 //! | a directory with a copy | any others | deleted if a move has left them, otherwise renamed as stray |
 //! | an offline directory | any | renamed as stray; the replica is offline |
 //! | anything else | one | adopted, as possible data loss |
-//! | anything else | several | all stay, and the replica is offline |
+//! | anything else | several | the replica is lost, and all are renamed as stray once it is released |
 //! | a lost directory, or one whose checkpoint or journal shows records | none, or one without files | the replica is lost |
 
 use std::collections::BTreeMap;
@@ -264,14 +264,14 @@ impl LogDirs {
         }
         if let [first, second, ..] = found.as_slice() {
             let error = LogError::directory(format_args!(
-                "both {} and {} contain {partition}, and it is unknown which copy is current; stop the broker and move \
-                 the outdated one out of its log directory",
+                "both {} and {} contain {partition}, and it is unknown which copy is current; wait until another replica \
+                 leads, or stop the broker and move the outdated one out of its log directory",
                 first.dir.path.display(),
                 second.dir.path.display()
             ));
             tracing::error!(%partition, %error, "the replica is offline");
             self.shared.report_data_loss();
-            self.duplicates.insert(partition.clone(), error);
+            self.duplicates.get_mut().insert(partition.clone(), (error, found));
             return None;
         }
         let mut only = found.pop()?;
@@ -308,6 +308,14 @@ impl LogDirs {
         true
     }
 
+    /// Gives up all copies of a partition of which none is known to be current.
+    pub(crate) fn retire_duplicates(&self, partition: &TopicPartition, now: Now) {
+        let copies = self.duplicates.lock().remove(partition).map(|(_, copies)| copies);
+        for copy in copies.iter().flatten() {
+            self.retire_copy(copy, false, now);
+        }
+    }
+
     /// Renames a copy that is not current, so that no later log takes over its files.
     fn retire_copy(&self, task: &Task, is_redundant: bool, now: Now) {
         let Task { dir, partition, .. } = task;
@@ -315,7 +323,7 @@ impl LogDirs {
         match dir.retire_partition(partition, &self.shared.unique_name(now, partition, suffix)) {
             Ok(path) if is_redundant => dir.removals.push_dir(now.monotonic, path),
             Ok(path) => {
-                tracing::warn!(%partition, path = %path.display(), "another log directory holds this partition; renamed this copy as stray and kept the data");
+                tracing::warn!(%partition, path = %path.display(), "this copy of the partition is not the current one; renamed it as stray and kept the data");
                 self.shared.set_aside.add_stray(path);
             }
             Err(error) => dir.take_offline(&error),

@@ -263,7 +263,7 @@ fn a_log_whose_directory_is_removed_while_it_waits_counts_as_missing() {
         node.manager.maintain(now_at(1_000));
         assert!(node.manager.has_lost_records() && node.manager.failed().is_empty());
         assert_eq!(node.manager.dirs().missing() == [(partition(), TOPIC_ID)], is_synced);
-        node.manager.release(&partition(), TOPIC_ID);
+        node.manager.release(now_at(0), &partition(), TOPIC_ID);
         assert_eq!(node.log().log_end_offset(), Offset(0));
     }
 }

@@ -179,7 +179,7 @@ fn one_directory_stores_a_placement_only_while_a_log_is_lost() {
     machine.crash(Crash::Process);
     let manager = machine.start();
     assert!(machine.disks[META].exists(Path::new(PLACEMENT)).unwrap() && !manager.dirs().are_several());
-    manager.release(&partition(), TOPIC_ID);
+    manager.release(now_at(0), &partition(), TOPIC_ID);
     machine.create(&manager, &partition(), A, 3);
     machine.crash(Crash::Process);
     assert!(!machine.disks[META].exists(Path::new(PLACEMENT)).unwrap());

@@ -143,7 +143,7 @@ fn replicas_of_an_emptied_or_removed_directory_are_lost_until_released() {
         let manager = machine.start();
         assert_unavailable(&machine, &manager, Impairment::Lost);
         assert_eq!(manager.dirs().removed(), is_removed.then(|| B.into()).into_iter().collect());
-        manager.release(&partition(), TOPIC_ID);
+        manager.release(now_at(0), &partition(), TOPIC_ID);
         assert!(manager.dirs().removed().is_empty());
         append_values(&machine.create(&manager, &partition(), A, 0), 3);
 
@@ -231,12 +231,34 @@ fn foreign_and_copied_directories_prevent_the_start() {
     assert!(refusal(&machine).contains("/a and /b have the same id"));
 }
 
-#[test]
-fn lost_placement_is_rebuilt_and_duplicates_stay_offline() {
-    let mut machine = used_machine();
+/// A machine that has lost its placement, and has `orders-1` on both disks.
+fn machine_with_a_duplicate() -> Machine {
+    let machine = used_machine();
     machine.disks[META].remove_file(Path::new("/meta/placement")).unwrap();
     machine.disks[B].create_dir_all(Path::new("/b/orders-1")).unwrap();
     machine.disks[B].replace_file(Path::new("/b/orders-1/00000000000000000000.log"), b"").unwrap();
+    machine
+}
+
+#[test]
+fn released_duplicates_become_strays_and_make_room_for_an_empty_log() {
+    let mut machine = machine_with_a_duplicate();
+    let manager = machine.start();
+    manager.release(now_at(0), &other(), TopicId::ZERO);
+    assert_eq!(manager.impaired(), []);
+    assert_values(&machine.open(&manager, &other()).unwrap(), 0);
+    drop(manager);
+
+    machine.crash(Crash::Process);
+    let manager = machine.start();
+    assert_values(&manager.get(&other()).unwrap(), 0);
+    let strays: Vec<_> = manager.stray_dirs().into_iter().map(|stray| stray.partition).collect();
+    assert_eq!(strays, [other()], "only the copy with records is listed");
+}
+
+#[test]
+fn lost_placement_is_rebuilt_and_duplicates_stay_offline() {
+    let mut machine = machine_with_a_duplicate();
     let manager = machine.start();
     assert_values(&manager.get(&partition()).unwrap(), 30);
     assert!(
@@ -247,7 +269,7 @@ fn lost_placement_is_rebuilt_and_duplicates_stay_offline() {
             .to_string()
             .contains("both /a and /b contain orders-1")
     );
-    assert_eq!(manager.impaired(), [(other(), TopicId::ZERO, Impairment::Offline)]);
+    assert_eq!(manager.impaired(), [(other(), TopicId::ZERO, Impairment::Lost)]);
 
     machine.crash(Crash::Process);
     machine.disks[B].remove_dir_all(Path::new("/b/orders-1")).unwrap();
