@@ -48,17 +48,20 @@ impl Recovery<'_> {
     }
 
     /// The leader epoch file gets an epoch before its first batch does, and a sync covers both. So if a power loss has undone
-    /// that, the batch was not synced either.
+    /// that, the batch was not synced either. Without a reliable file, an epoch may begin only after the checkpoint's records.
     fn confirms_epoch(&self, header: &BatchHeader, next: Option<BatchHeader>) -> bool {
-        let epoch = header.partition_leader_epoch;
-        match next {
-            Some(next) => {
-                epoch <= next.partition_leader_epoch
-                    || self.read_epochs().and_then(|it| it.epoch_for_offset(header.base_offset.get()))
-                        == Some(epoch.get())
+        let (epoch, offset) = (header.partition_leader_epoch.get(), header.base_offset.get());
+        if let Some(next) = next {
+            return epoch <= next.partition_leader_epoch.get()
+                || self.read_epochs().and_then(|it| it.epoch_for_offset(offset)) == Some(epoch);
+        }
+        match self.read_epochs().and_then(|it| it.latest()) {
+            Some(latest) if epoch <= latest.epoch => true,
+            Some(_) if !self.prior.has_failed_sync => false,
+            _ => {
+                let end = self.prior.checkpoint.as_ref().map_or(i64::MIN, |it| it.log_end_offset);
+                end.min(self.truncation_offset().unwrap_or(i64::MAX)) <= offset
             }
-            None if self.prior.has_failed_sync => true,
-            None => self.read_epochs().and_then(|it| it.latest()).is_none_or(|it| epoch.get() <= it.epoch),
         }
     }
 }

@@ -205,6 +205,19 @@ fn only_a_flipped_epoch_costs_the_last_synced_batch_after_a_reboot() {
 }
 
 #[test]
+fn the_checkpoint_contradicts_a_flipped_epoch_if_the_epoch_file_is_lost() {
+    let node = Node::new(LogConfig::default());
+    append_values(&node.log(), 3);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let path = segment(0, "log");
+    let batch_bytes = node.disk.read_file(&path).unwrap().len() as u64 / 3;
+    node.disk.corrupt(&path, batch_bytes + 14, 0x40).unwrap();
+    node.disk.open(&path, OpenMode::ReadWrite).unwrap().truncate(2 * batch_bytes).unwrap();
+    node.disk.remove_file(&partition_dir().join("leader-epoch-checkpoint")).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().log_end_offset(), Offset(1));
+}
+
+#[test]
 fn last_batch_whose_epoch_is_not_confirmed_is_set_aside() {
     let node = Node::new(LogConfig::default());
     append_values(&node.log(), 1);
