@@ -70,9 +70,13 @@ impl Verdict<'_> {
         let uploaded_in = head.and_then(|head| head.contents.as_ref()).map(|it| it.epoch_at(offset.get()));
         match (absence, uploaded_in) {
             (Absence::DivergedAt(at), _) => was_dropped || at < self.evidence.committed_end,
-            (Absence::Skipped, _) => was_dropped || self.may_have_gaps || !(self.is_compacted)(),
+            // Each leader adopts the uploaded records, also those that its log lacked at the election.
+            (Absence::Skipped, _) => {
+                was_dropped && uploaded_in != Some(Some(epoch))
+                    || self.may_have_gaps
+                    || !(self.is_compacted)()
+            }
             (Absence::Unknown, None) => was_dropped || self.may_have_gaps,
-            // Each leader adopts the uploaded records.
             (Absence::Unknown, Some(Some(uploaded))) if uploaded == epoch => self.found_end <= offset,
             (Absence::Unknown, Some(Some(_))) if !(self.is_compacted)() => {
                 was_dropped || offset < self.evidence.committed_end

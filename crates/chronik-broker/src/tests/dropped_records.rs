@@ -48,7 +48,7 @@ fn report_epochs(fixture: &Fixture, node: i32, offsets: Range<i64>, starts: &[(i
 }
 
 /// Elects a broker uncleanly, whose log has these offsets.
-fn recover_with(fixture: &Fixture, node: i32, offsets: Range<i64>) {
+pub(super) fn recover_with(fixture: &Fixture, node: i32, offsets: Range<i64>) {
     recover_with_epochs(fixture, node, offsets.clone(), &[(1, offsets.start)]);
 }
 

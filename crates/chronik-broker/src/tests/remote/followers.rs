@@ -10,9 +10,10 @@ use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId};
 use super::Setup;
 use crate::clock::Clock as _;
 use crate::partition::{Applied, LeaderResponse, marker_batch};
-use crate::tests::dropped_records::{on_disk, reported};
-use crate::tests::followers::{apply_response, as_stored, batch, empty_response};
+use crate::tests::dropped_records::{on_disk, recover_with, reported};
+use crate::tests::followers::{apply_response, as_stored, batch, diverging, empty_response};
 use crate::tests::leadership::{TOPIC, apply, create_shared, elect_leader};
+use crate::tests::set_aside::{records, respond, settled};
 
 /// A follower with five committed records, none of which is in its bucket.
 fn follower() -> Setup {
@@ -40,6 +41,21 @@ fn set_head(setup: &Setup, start_offset: i64, is_tiered: bool) {
         vec![SetConfig::new(&topic, name, Some(is_tiered.to_string())).into(), start.into()],
     );
     setup.pass(250);
+}
+
+/// Records that the offsets below `end_offset` are uploaded.
+fn commit_upload(setup: &Setup, end_offset: i64) {
+    let (fixture, partition) = (&setup.fixture, setup.fixture.partition("shared", 0));
+    let epochs = vec![chronik_metadata::EpochStart { epoch: 1, start_offset: 0 }];
+    let commit = CommitRemote {
+        partition: partition.key().into(),
+        leader_epoch: 1,
+        generation: fixture.image().remote_generation(),
+        version: fixture.image().remote_head(partition.key()).unwrap().version + 1,
+        start_offset: 0,
+        contents: Some(RemoteContents { manifest: "m".to_owned(), end_offset, epochs, ..Default::default() }),
+    };
+    apply(fixture, vec![commit.into()]);
 }
 
 fn report_leader_start(setup: &Setup, offset: i64) {
@@ -94,21 +110,7 @@ fn follower_does_not_give_an_uploaded_transaction_the_outcome_of_a_later_marker(
             BatchOptions { producer_id, producer_epoch, is_transactional: true, ..BatchOptions::default() };
         let records = as_stored(crate::tests::leadership::batch(options).into(), 5, 1);
         apply_response(fixture, LeaderResponse { records, ..empty_response(1, 5, 6) });
-        let epochs = vec![chronik_metadata::EpochStart { epoch: 1, start_offset: 0 }];
-        let commit = CommitRemote {
-            partition: partition.key().into(),
-            leader_epoch: 1,
-            generation: fixture.image().remote_generation(),
-            version: fixture.image().remote_head(partition.key()).unwrap().version + 1,
-            start_offset: 0,
-            contents: Some(RemoteContents {
-                manifest: "m".to_owned(),
-                end_offset: 6,
-                epochs,
-                ..Default::default()
-            }),
-        };
-        apply(fixture, vec![commit.into()]);
+        commit_upload(&setup, 6);
         elect_leader(fixture, 3);
         let abort = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 0 };
         let records = as_stored(marker_batch(fixture.clock.now(), producer, abort).unwrap(), 6, marker_epoch);
@@ -178,4 +180,18 @@ fn follower_that_restarts_at_its_leaders_local_start_keeps_its_log_until_it_has_
         let expected: Vec<i64> = (0..5).filter(|_| is_lost).collect();
         assert_eq!((reported(fixture), on_disk(fixture)), (expected.clone(), expected));
     }
+}
+
+/// The elected replica had an empty log. It has adopted three records, and compaction has removed two of them since.
+#[test]
+fn follower_does_not_take_adopted_records_for_lost_after_their_compaction() {
+    let setup = follower();
+    let (fixture, topic) = (&setup.fixture, ConfigResource::Topic("shared".into()));
+    set_head(&setup, 0, false);
+    apply(fixture, vec![SetConfig::new(&topic, "cleanup.policy", Some("compact".to_owned())).into()]);
+    commit_upload(&setup, 3);
+    recover_with(fixture, 3, 0..0);
+    assert_eq!(respond(fixture, diverging(0, 5, (1, 3))), 0);
+    respond(fixture, LeaderResponse { records: records(2..3), ..empty_response(0, 0, 3) });
+    assert_eq!(settled(fixture), [3, 4]);
 }
