@@ -213,6 +213,13 @@ impl World {
 
     fn perform(&mut self, id: u64) {
         let Some((incarnation, operation, is_answered)) = self.bucket.arriving.remove(&id) else { return };
+        // A late write would put an object back into a replaced bucket, and no node can tell that from the right bucket.
+        let is_abandoned = !self.bucket.waiting.contains_key(&id);
+        if is_abandoned
+            && matches!(&operation, Operation::Put { key, .. } if key.ends_with(".data") && self.operator.mistake.has_replaced(key))
+        {
+            return;
+        }
         let operation = self.alter_operation(operation);
         self.trace.record(format_args!("{} node {}: {operation}", self.now_ms, node_id(incarnation.node)));
         let other = self
@@ -230,7 +237,7 @@ impl World {
         if operation.is_write() && result.is_ok() && self.is_wrong_bucket_mounted() {
             self.checkers.table_file_diverged(operation.key());
         }
-        let is_late = !self.bucket.waiting.contains_key(&id) || self.process(Some(incarnation)).is_none();
+        let is_late = is_abandoned || self.process(Some(incarnation)).is_none();
         let (faults, counts) = (self.bucket_faults(), &mut self.counts.remote);
         counts.late_writes += u64::from(is_late && operation.is_write());
         match (&operation, &mut result) {

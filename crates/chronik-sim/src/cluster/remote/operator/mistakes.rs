@@ -44,6 +44,11 @@ pub(in crate::cluster) struct Progress {
 }
 
 impl Progress {
+    /// Whether the bucket had this object when it was replaced.
+    pub(in crate::cluster) fn has_replaced(&self, key: &str) -> bool {
+        self.stage != Stage::Planned && self.aside.contains_key(key)
+    }
+
     /// The URL of a process.
     pub(in crate::cluster) fn url_of(&self, process: Incarnation) -> Option<&'static str> {
         self.misconfigured
