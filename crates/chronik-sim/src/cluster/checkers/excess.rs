@@ -85,6 +85,7 @@ impl Checkers {
         if !self.is_guaranteed(key) {
             let names = self.names_of(key).into_iter();
             self.excess.gaps.extend(names.map(|it| (it, key.partition, gap.start.get(), gap.end.get())));
+            self.tables.lose(key.topic, key.partition, gap.start.get()..gap.end.get());
         }
     }
 

@@ -5,6 +5,7 @@ mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead};
@@ -107,6 +108,13 @@ impl TableHistory {
     /// Lets tables record the offsets of these lost objects as gaps.
     pub(super) fn give_up(&mut self, keys: &[String]) {
         self.sources.values_mut().for_each(|source| source.give_up(keys));
+    }
+
+    /// Does the same for offsets that a replica has lost beyond the budget, unless their records are uploaded.
+    pub(super) fn lose(&mut self, topic: TopicId, partition: i32, offsets: Range<i64>) {
+        if self.plan.is_some() {
+            self.sources.entry((self.first_id(topic), partition)).or_default().lost.push(offsets);
+        }
     }
 
     /// Continues in a cluster that is restored from a checkpoint.

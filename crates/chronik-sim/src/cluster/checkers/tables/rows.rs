@@ -20,6 +20,8 @@ pub(super) struct Source {
     objects: BTreeMap<String, Range<i64>>,
     /// The offsets of the lost objects that the operator has given up.
     given_up: Vec<Range<i64>>,
+    /// The offsets that a replica has lost beyond the budget. An empty batch takes their place unless another has them.
+    pub(super) lost: Vec<Range<i64>>,
     /// Those that some head has lacked, because they were compacted or given up.
     pub(super) optional: BTreeSet<i64>,
     /// The highest offsets that a head has had.
@@ -66,10 +68,12 @@ impl Source {
         self.given_up.extend(keys.iter().filter_map(|key| self.objects.get(key).cloned()));
     }
 
-    /// Whether all these offsets are deleted or given up.
+    /// Whether all these offsets are deleted, given up, or lost before their upload.
     fn may_skip(&self, offsets: Range<i64>) -> bool {
-        (offsets.start.max(self.start_offset)..offsets.end)
-            .all(|offset| self.given_up.iter().any(|it| it.contains(&offset)))
+        (offsets.start.max(self.start_offset)..offsets.end).all(|offset| {
+            let is_in = |ranges: &[Range<i64>]| ranges.iter().any(|it| it.contains(&offset));
+            is_in(&self.given_up) || is_in(&self.lost) && !self.records.contains_key(&offset)
+        })
     }
 
     /// Checks that a version skips only such records, and has read only checkpointed ones.
@@ -173,11 +177,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gap_above_the_start_offset_may_cover_only_objects_that_are_given_up() {
+    fn gap_above_the_start_offset_may_cover_only_lost_offsets() {
         let (mut source, contents) = (Source::default(), Contents::of_spans(&[(0, 5), (5, 8), (8, 9)], 1));
         source.observe(&RemoteHead { start_offset: 2, ..RemoteHead::default() }, &contents, false);
         assert_eq!([0..2, 5..8].map(|gap| source.may_skip(gap)), [true, false]);
         source.give_up(&["5".to_owned()]);
         assert_eq!([5..8, 4..8, 5..9].map(|gap| source.may_skip(gap)), [true, false, false]);
+        source.lost.push(8..9);
+        assert_eq!([4..9, 5..9].map(|gap| source.may_skip(gap)), [false, true]);
     }
 }
