@@ -67,9 +67,10 @@ impl Remote {
             let slack_bytes = self.cluster.config.remote.object_bytes / 64;
             let is_old = contents.full_upload_ms.saturating_add(FULL_UPLOAD_AGE_MS) < now.wall.get();
             let is_cleaned = log.cleaned_up_to().is_some() && log.config().cleanup_policy.compact;
-            is_cleaned
+            let is_wasteful = is_cleaned
                 && head.start_offset <= contents.size.from_offset
-                && (is_old || 2 * log.size_bytes() + slack_bytes < contents.size.bytes)
+                && (is_old || 2 * log.size_bytes() + slack_bytes < contents.size.bytes);
+            (is_wasteful || may_lack_later_tombstones(now, log, head, contents))
                 && may_replace(partition, head)
         })
     }
@@ -197,6 +198,16 @@ impl Remote {
             partition.log().add_idle_producers(self.now(), &manifest.producers);
         }
     }
+}
+
+/// Whether the log may have dropped tombstones that follow its first upload. Replicas keep them only once they have
+/// applied its commit, which can take any time.
+fn may_lack_later_tombstones(now: Now, log: &Log, head: &RemoteHead, contents: &RemoteContents) -> bool {
+    let config = log.config();
+    config.cleanup_policy.compact
+        && head.version == head.cleared_version.saturating_add(1)
+        && contents.full_upload_ms.saturating_add_unsigned(config.delete_retention_ms) < now.wall.get()
+        && log.may_have_cleaned(Offset(contents.end_offset))
 }
 
 /// Whether the log has everything that the head refers to.

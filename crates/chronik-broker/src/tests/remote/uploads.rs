@@ -198,6 +198,27 @@ fn tombstone_stays_until_it_is_uploaded() {
     assert!(Some(&1) < setup.consume(0).first());
 }
 
+/// If the first commit was late, nothing has kept the tombstones that follow it.
+#[test]
+fn second_upload_replaces_the_first_if_tombstones_may_have_expired_since() {
+    for (retention_ms, is_replaced) in [("1", true), ("86400000", false)] {
+        let [policy, segment, _, ratio] = COMPACTED;
+        let setup = Setup::new(&[policy, segment, ("delete.retention.ms", retention_ms), ratio]);
+        put(&setup, "first", Some(b"value"));
+        setup.pass(2 * UPLOAD_INTERVAL_MS);
+        let full_upload_ms = || setup.head().contents.as_ref().unwrap().full_upload_ms;
+        let first = full_upload_ms();
+        setup.set_down(true);
+        for key in ["second", "third"] {
+            put(&setup, key, Some(b"value"));
+            setup.pass(1_000);
+        }
+        setup.set_down(false);
+        setup.pass(20_000);
+        assert_eq!((setup.head().end_offset(), first < full_upload_ms()), (3, is_replaced));
+    }
+}
+
 #[test]
 fn backup_of_a_compacted_log_is_replaced_when_it_has_doubled() {
     let setup = Setup::new(&COMPACTED);
