@@ -158,13 +158,19 @@ impl Partition {
     /// Records a follower's progress from its fetch. A fetch from another leader epoch says nothing about this log, and
     /// is ignored.
     pub(crate) fn replica_fetched(self: &Arc<Self>, now: Now, epoch: LeaderEpoch, fetch: FollowerFetch) {
+        let mut has_receded = false;
         self.with_leader(now, |leader| {
-            if leader.leader_epoch() == epoch {
-                leader.on_fetch(now.monotonic, fetch)
-            } else {
-                Effects::default()
+            if leader.leader_epoch() != epoch {
+                return Effects::default();
             }
+            has_receded =
+                Some(fetch.fetch_offset) < leader.replica(fetch.node).and_then(|it| it.log_end_offset);
+            leader.on_fetch(now.monotonic, fetch)
         });
+        // The request may have been overtaken on another connection, whose session repeats an offset only after a change.
+        if has_receded {
+            self.wake_followers(now);
+        }
     }
 
     /// Handles brokers becoming active or inactive.

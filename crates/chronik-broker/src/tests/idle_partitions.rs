@@ -12,7 +12,7 @@ use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset, PartitionIndex, TopicId};
 use proptest::prelude::*;
 
-use super::leadership::{INDEX, TOPIC, apply, elect_leader, produce};
+use super::leadership::{INDEX, TOPIC, apply, elect_leader, produce, replica_fetch, three_brokers};
 use super::{Fixture, NODE, Pending, code, take_response, without_deadlock};
 use crate::clock::Clock as _;
 use crate::partition::Check;
@@ -122,6 +122,22 @@ fn isr(fixture: &Fixture) -> Vec<NodeId> {
     // Let the ISR batcher propose.
     fixture.advance(WAIT_MS);
     fixture.image().topic("shared").unwrap().partition(INDEX).unwrap().isr.to_vec()
+}
+
+/// A partition has moved to another of the follower's connections while a request was under way on the first.
+#[test]
+fn a_late_fetch_does_not_undo_the_acknowledgement_of_a_session() {
+    let fixture = three_brokers();
+    let mut follower = Client::open(&fixture, FOLLOWER.get(), 1);
+    let produced = produce(&fixture, 9);
+    assert!(has_records(&follower.fetch(&[])[0]));
+    let parked = follower.send(&[(0, 1)]);
+    replica_fetch(&fixture, FOLLOWER.get(), 0, 0);
+    replica_fetch(&fixture, 3, 1, 0);
+    assert!(produced.lock().is_none());
+    follower.receive(&parked);
+    let _next = follower.send(&[]);
+    assert!(produced.lock().is_some());
 }
 
 #[test]
