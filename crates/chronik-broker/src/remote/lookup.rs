@@ -1,4 +1,4 @@
-//! Looks up offsets and leader epochs of a tiered partition, across both tiers.
+//! Looks up offsets and leader epochs across both tiers.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -58,15 +58,18 @@ impl Remote {
             error.error_code()
         })?;
         let local_start = log.log_start_offset().get();
-        let Some(head) = self.tiered_head(partition) else { return Ok(local) };
+        let head = self.cluster.metadata.image().remote_head(partition.key()).cloned();
+        let Some(head) = head else { return Ok(local) };
         let at_least = match query {
             OffsetQuery::Timestamp(timestamp) => timestamp.get(),
             OffsetQuery::MaxTimestamp => local.map_or(0, |found| found.timestamp.get().max(0)),
             OffsetQuery::Earliest | OffsetQuery::Latest | OffsetQuery::LatestTiered => return Ok(local),
         };
-        // The bucket also has the records of a gap that no replica can repair.
-        let gaps_end = log.gaps().last().map_or(0, |gap| gap.end.get().min(head.end_offset()));
-        let evicted = head.start_offset..local_start.max(gaps_end);
+        // The bucket also has the records of a gap that no replica can repair, even if it is only a backup.
+        let gaps_end = log.gaps().last().map_or(0, |gap| gap.end.min(partition.uploaded_end()).get());
+        let is_tiered = head.is_tiered && log.config().is_tiered;
+        let start = if is_tiered { head.start_offset } else { head.start_offset.max(local_start) };
+        let evicted = start..local_start.max(gaps_end);
         if evicted.is_empty() || head.contents.as_ref().is_none_or(|it| it.size.max_timestamp < at_least) {
             return Ok(local);
         }

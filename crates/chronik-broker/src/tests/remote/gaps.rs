@@ -23,6 +23,7 @@ fn the_bucket_keeps_and_serves_the_records_of_a_lost_segment() {
             setup.pass(2 * UPLOAD_INTERVAL_MS);
             assert_eq!((setup.head().start_offset, setup.head().end_offset()), (0, end));
             assert_eq!(setup.consume(0), (0..end).collect::<Vec<_>>(), "{configs:?}, segment {base_offset}");
+            assert_eq!(setup.list_offset(0).map(|(offset, _)| offset), Ok(0), "{configs:?}");
             assert_eq!(setup.fixture.partition(TOPIC, 0).log().lost_offset_count(), 0);
             setup = setup.restart_with(|_| ());
         }
