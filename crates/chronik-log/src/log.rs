@@ -352,7 +352,7 @@ impl Log {
     }
 
     /// The high watermark that files store. The records of a lost first segment may not have been committed.
-    pub(crate) fn committed_below(&self) -> Offset {
+    pub fn committed_below(&self) -> Offset {
         Offset(self.high_watermark.load(Ordering::Acquire)).max(self.deleted_below())
     }
 

@@ -117,8 +117,24 @@ impl Controller {
             self.partitions.logs.flush_queue().request(log, log.log_end_offset(), None);
             return None;
         }
-        Some(describe(&partition))
+        let (mut report, node) = (describe(&partition), self.cluster.node_id());
+        if state.is_recovering && !state.isr.contains(&node) && !state.elr.contains(&node) {
+            end_at_uncommitted_gap(&mut report, log.committed_below().get());
+        }
+        Some(report)
     }
+}
+
+/// Omits everything from the first gap above the high watermark on. Those records may never have been committed, so they must
+/// not win against the base, and make consumers skip the gap.
+fn end_at_uncommitted_gap(report: &mut LogReport, high_watermark: i64) {
+    let Some(end) = report.gaps.iter().map(|gap| gap.start_offset).find(|start| high_watermark <= *start)
+    else {
+        return;
+    };
+    report.gaps.retain(|gap| gap.start_offset < end);
+    report.epochs.retain(|epoch| epoch.start_offset < end);
+    (report.start_offset, report.end_offset) = (report.start_offset.min(end), end);
 }
 
 fn describe(partition: &Partition) -> LogReport {

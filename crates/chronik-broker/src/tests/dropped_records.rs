@@ -13,7 +13,7 @@ use chronik_protocol::records::BatchIter;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset};
 
 use super::followers::{as_stored, batch, diverging, empty_response, restart_with_hole, update_isr};
-use super::gaps::use_small_segments;
+use super::gaps::{remove_segment, use_small_segments};
 use super::leadership::{INDEX, TOPIC, apply, elect_leader};
 use super::reassignment::has_stray;
 use super::set_aside::{follower, list, records, respond, set_replicas, settled};
@@ -136,6 +136,32 @@ fn records_that_an_unclean_election_has_lost_are_reported_although_the_leader_ha
             if start == 9 { out_of_range(9) } else { starting_at(start, empty_response(0, start, 9)) };
         assert_eq!(respond(&fixture, response), start);
         assert_eq!(settled(&fixture), [4, 5], "{start}");
+    }
+}
+
+#[test]
+fn a_log_competes_with_the_base_only_up_to_a_gap_above_its_high_watermark() {
+    for (high_watermark, expected) in [(6, (6, 0)), (7, (10, 1))] {
+        let fixture = started();
+        use_small_segments(&fixture.partition("shared", 0));
+        for at in 6..10 {
+            let records = records(at..at + 1);
+            respond(&fixture, LeaderResponse { records, ..empty_response(0, at, high_watermark) });
+        }
+        let stopped = fixture.shut_down();
+        remove_segment(&stopped.disk, "shared", 6);
+        let fixture = stopped.start();
+        update_isr(&fixture, &[2]);
+        let endpoints = fixture.image().broker(NodeId(2)).unwrap().endpoints.clone();
+        let base = RegisterBroker::new(NodeId(2), 99, endpoints);
+        apply(&fixture, vec![RegisterBroker { previous_broker_epoch: Some(-1), ..base }.into()]);
+        for _ in 0..3 {
+            pass(&fixture, 1_000);
+            fixture.run(Task::Sync);
+        }
+        let image = fixture.image();
+        let report = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().report_of(NodeId(1));
+        assert_eq!(report.map(|it| (it.end_offset, it.gaps.len())), Some(expected));
     }
 }
 
