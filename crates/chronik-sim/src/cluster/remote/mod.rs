@@ -112,6 +112,10 @@ impl RemotePlan {
             plan.make_lossy(may_change_faults);
         }
         plan.segment_bytes = [1_024, 4_096, 16_384][rng.index(3)];
+        if is_quiet && plan.is_flushed {
+            // A follower fetches and syncs one segment at a time. With the smallest ones, producers can overload it.
+            plan.segment_bytes = plan.segment_bytes.max(4_096);
+        }
         plan.is_compacted |= rng.chance(10) && !plan.faults.iter().any(|fault| fault.changes_bits());
         if rng.chance(50) && plan.transactor_count == 0 {
             plan.transactor_count = 1 + rng.index(3);
