@@ -7,7 +7,7 @@ use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{Batch, BatchIter};
 
 use crate::scan::BatchWalker;
-use crate::scrub::{Corruption, SegmentSnapshot};
+use crate::scrub::{BatchLocation, Corruption, SegmentSnapshot};
 use crate::stats::add;
 use crate::{Log, LogError, names};
 
@@ -49,7 +49,10 @@ impl Log {
         file.write_all_at(batches, location.position)
             .map_err(|source| self.dir.write_failed("repair", &path, source))?;
         self.reads.ends.clear();
-        self.view.lock().corrupt.retain(|it| it.upgrade().is_some_and(|it| it.location != location));
+        // The batch may also have been found before the log moved to another directory.
+        let is_other =
+            |it: &BatchLocation| (it.segment, it.position) != (location.segment, location.position);
+        self.view.lock().corrupt.retain(|it| it.upgrade().is_some_and(|it| is_other(&it.location)));
         file.sync_data().map_err(|source| self.dir.sync_failed(&path, source))?;
         add(&self.dir.shared.counters.repaired_batch_count, 1);
         Ok(Repair::Done { len_bytes: batches.len() as u64 })

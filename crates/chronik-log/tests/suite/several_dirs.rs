@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation, SimDisk};
-use chronik_log::{DirRules, Impairment, LogError, LogManager, MoveError};
+use chronik_log::{DirRules, Impairment, LogError, LogManager, MoveError, Scrubber};
 use chronik_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 
 use crate::common::dirs::*;
+use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::*;
 
 fn other() -> TopicPartition {
@@ -274,6 +275,22 @@ fn lost_placement_is_rebuilt_and_duplicates_stay_offline() {
     machine.crash(Crash::Process);
     machine.disks[B].remove_dir_all(Path::new("/b/orders-1")).unwrap();
     assert_values(&machine.start().get(&other()).unwrap(), 10);
+}
+
+#[test]
+fn batch_that_was_found_corrupt_before_a_move_is_served_after_its_repair() {
+    let machine = Machine::new(small_segments());
+    let manager = machine.start();
+    let log = machine.create(&manager, &partition(), A, 40);
+    let path = Path::new("/a/orders-0/00000000000000000000.log");
+    let intact = machine.disks[A].read_file(path).unwrap();
+    machine.disks[A].corrupt(path, 70, 1).unwrap();
+    let mut scrubbers = [(); 2].map(|()| Scrubber::new(Arc::clone(&manager), scrubbing()));
+    let mut find = |at: usize| pass(&mut scrubbers[at], &mut 0).pop().unwrap();
+    find(0);
+    move_to(&manager, B);
+    log.repair(&find(1), &intact).unwrap();
+    assert_eq!(log.missing_offset_count(), 0);
 }
 
 #[test]
