@@ -10,9 +10,9 @@ use crate::segment::Segment;
 
 impl Recovery<'_> {
     /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. Compaction may leave any gap that
-    /// the next batch does not contradict.
+    /// the next batch does not contradict. If the topic is unknown, a last gap becomes a hole, so that a follower fetches it again.
     pub(super) fn confirm_header(
-        &self,
+        &mut self,
         file: &dyn DiskFile,
         len: u64,
         segment: &Segment,
@@ -32,12 +32,14 @@ impl Recovery<'_> {
             next => next.ok().flatten().map(|it| it.header),
         };
         let end = found.last_offset().saturating_add(1);
-        let is_end_known = || {
-            next_base.is_some()
-                || self.may_have_cleaned(base_offset)
-                || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
-        };
-        let reason = if follows_gap && !next.map_or_else(is_end_known, |it| end <= it.base_offset.get()) {
+        let is_end_known = next_base.is_some()
+            || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end);
+        let may_end = is_end_known || self.may_have_cleaned(base_offset);
+        let is_guessed = self.config.is_topic_unknown && self.prior.last_writer == LastWriter::Chronik;
+        if follows_gap && next.is_none() && !is_end_known && is_guessed {
+            self.lost_from.insert(segment.next_offset);
+        }
+        let reason = if follows_gap && !next.map_or(may_end, |it| end <= it.base_offset.get()) {
             "nothing confirms the gap before the base offset"
         } else if begins_epoch && !self.confirms_epoch(&found.header, next) {
             "nothing confirms the new leader epoch"
