@@ -74,7 +74,9 @@ impl Log {
             return Ok(true);
         }
         // The scrub covers only committed batches by itself.
-        let suspect = |_: &LogError| self.report_suspected_corruption(Offset(offset.get() - 1));
+        let suspect = |error: &LogError| {
+            self.report_suspected_corruption(Offset(self.corrupt_offset(error).unwrap_or(offset.get() - 1)));
+        };
         let Some(NewEnd { segment: mut last, file, end_bytes, end_offset }) =
             self.find_new_end(offset.get()).inspect_err(suspect)?
         else {
@@ -128,6 +130,18 @@ impl Log {
         self.remove_holes_from(end_offset)?;
         self.mark_changed();
         Ok(true)
+    }
+
+    /// The offset after the last batch that precedes the corruption of `error` in its segment.
+    fn corrupt_offset(&self, error: &LogError) -> Option<i64> {
+        let LogError::Corrupt { path, position, .. } = error else { return None };
+        let (mut offset, _) = names::parse_file(path.file_name()?.to_str()?)?;
+        let file = self.dir.open(path, OpenMode::Read).ok()?;
+        let mut walker = BatchWalker::headers(&*file, 0, *position);
+        while let Ok(Some(found)) = walker.next_header() {
+            offset = found.last_offset().saturating_add(1);
+        }
+        Some(offset)
     }
 
     /// Deletes all data and restarts the log at `offset`.

@@ -203,6 +203,18 @@ fn corruption_that_blocks_a_truncation_is_found_although_it_is_not_committed() {
     assert_eq!(pass(&mut scrubber, &mut now_ms)[0].offset, Offset(end));
 }
 
+/// The truncation reads the whole segment to rebuild the producer state, and the scrub starts at an index entry.
+#[test]
+fn corruption_that_blocks_a_truncation_is_found_far_before_its_offset() {
+    let node = Node::new(LogConfig { index_interval_bytes: 1, ..LogConfig::default() });
+    append_values(&node.log(), BATCH_COUNT);
+    let path = segment(0, "log");
+    node.disk.corrupt_reversibly(&path, starts(&node, &path)[3] + 8, 0x10).unwrap();
+    let (mut scrubber, mut now_ms) = (Scrubber::new(node.manager.clone(), scrubbing()), 0);
+    assert!(node.log().truncate_to(now_at(0), Offset(30)).is_err());
+    assert_eq!(pass(&mut scrubber, &mut now_ms).first().map(|it| it.offset), Some(Offset(3)));
+}
+
 /// A failed read triggers an early check. A reader can also report suspected corruption itself.
 #[test]
 fn corruption_reports_from_readers_are_checked_immediately() {
