@@ -214,7 +214,7 @@ fn the_checkpoint_contradicts_a_flipped_epoch_if_the_epoch_file_is_lost() {
     node.disk.corrupt(&path, batch_bytes + 14, 0x40).unwrap();
     node.disk.open(&path, OpenMode::ReadWrite).unwrap().truncate(2 * batch_bytes).unwrap();
     node.disk.remove_file(&partition_dir().join("leader-epoch-checkpoint")).unwrap();
-    assert_eq!(node.restart(Crash::Process, "boot-1").log().log_end_offset(), Offset(1));
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset(1)));
 }
 
 #[test]
