@@ -107,6 +107,9 @@ impl Audit {
                 if !is_compacted || salvaged.iter().all(|later| reached <= later.span.base_offset) {
                     self.add_manifest(store, key, &manifest, head.start_offset).await?;
                     self.found.retain(|entry| has_committed_epoch(head, entry) && gaps.fill(entry.span));
+                    // This manifest may be a failed attempt's too, if the committed one is lost.
+                    salvaged
+                        .extend(self.found.extract_if(.., |entry| commit_of(&entry.name) == Some(commit)));
                     self.lost.retain(|lost| {
                         lost.entry
                             .as_ref()

@@ -125,7 +125,9 @@ fn lost_manifests_of_evicted_records_are_rebuilt_from_the_objects_since_the_last
         assert_eq!(setup.local_offsets(), 10..10);
         (0..lost).for_each(|_| drop(lose(&setup, ".manifest", 5 - lost)));
         setup.pass(REPAIR_MS);
-        assert_eq!((setup.consume(0), setup.keys(".data").len()), ((0..10).collect(), 5 + lost));
+        // The object of the intact manifest's own commit is copied too. Its attempt may have failed.
+        let copy_count = 5.min(lost + 1);
+        assert_eq!((setup.consume(0), setup.keys(".data").len()), ((0..10).collect(), 5 + copy_count));
     }
 }
 
