@@ -347,8 +347,8 @@ impl Recovery<'_> {
             return Err(bad("the offsets are too far from the segment's base offset"));
         }
         let epoch = header.partition_leader_epoch.get();
-        let latest = self.epochs.epoch_for_offset(base_offset).unwrap_or(-1);
-        if epoch < latest {
+        // A corrupt epoch file may start an epoch inside the batch. The truncation must then remove that start too.
+        if epoch < self.epoch_at(last_offset) {
             return Err(bad("the leader epoch is older than that of an earlier batch"));
         }
         if self.epochs.latest().is_none_or(|entry| entry.epoch < epoch) && epoch >= 0 {

@@ -218,6 +218,17 @@ fn the_checkpoint_contradicts_a_flipped_epoch_if_the_epoch_file_is_lost() {
 }
 
 #[test]
+fn an_epoch_that_the_file_starts_inside_a_batch_does_not_survive_the_recovery() {
+    let node = Node::new(LogConfig::default());
+    for _ in 0..3 {
+        append(&node.log(), batch(BASE_MS, &[b"one", b"two"])).unwrap();
+    }
+    node.disk.replace_file(&partition_dir().join("leader-epoch-checkpoint"), b"0\n2\n0 0\n7 3\n").unwrap();
+    let log = node.restart(Crash::Process, "boot-1").log();
+    assert_eq!((log.log_end_offset(), log.latest_epoch()), (Offset(2), Some(LeaderEpoch(0))));
+}
+
+#[test]
 fn last_batch_whose_epoch_is_not_confirmed_is_set_aside() {
     let node = Node::new(LogConfig::default());
     append_values(&node.log(), 1);
