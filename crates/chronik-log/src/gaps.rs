@@ -219,6 +219,14 @@ impl Log {
         self.dir.shared.record_loss(&self.partition);
     }
 
+    /// Awaits the repair of the gaps again if they were accepted because of uploaded records beyond `uploaded_end`.
+    pub fn follow_uploaded_end(&self, uploaded_end: Offset) {
+        let guarded_below = self.guarded_below.load(Ordering::Acquire);
+        if uploaded_end.get() < guarded_below && guarded_below != AWAITING_REPAIR {
+            self.await_repair();
+        }
+    }
+
     /// Whether the bucket has records of these gaps. [`accept_gaps`](Self::accept_gaps) then keeps the holes, until the
     /// log has fetched or deleted their offsets.
     pub fn has_uploaded_gap(gaps: &[Range<Offset>], uploaded_end: Offset) -> bool {

@@ -26,6 +26,11 @@ use chronik_types::Offset;
 use super::Partition;
 use super::replicas::fail;
 
+/// The first offset of `gaps` at or above `offset`.
+fn first_from(gaps: &[Range<Offset>], offset: Offset) -> Option<Offset> {
+    gaps.iter().find(|gap| offset < gap.end).map(|gap| gap.start.max(offset))
+}
+
 impl Partition {
     /// The offset below which the bucket can stand in for the log. Older values of a compacted log would revive keys
     /// whose tombstones are gone.
@@ -41,8 +46,7 @@ impl Partition {
 
     /// The first offset of the gaps that the bucket lacks too.
     fn first_unavailable(&self, gaps: &[Range<Offset>]) -> Option<Offset> {
-        let uploaded_end = self.uploaded_end();
-        gaps.iter().find(|gap| uploaded_end < gap.end).map(|gap| gap.start.max(uploaded_end))
+        first_from(gaps, self.uploaded_end())
     }
 
     /// The end of the last gap whose records only another replica can supply.
@@ -184,7 +188,13 @@ impl Partition {
         if gaps.is_empty() && self.log.hole_within().is_some() && has_successor {
             return Ok(());
         }
-        let first = self.first_unavailable(&gaps);
+        let uploaded_end = self.uploaded_end();
+        let first = first_from(&gaps, uploaded_end);
+        // The end of a backup takes the records of a gap away, unless they are deleted anyway.
+        let deleted_below = Offset(image.remote_head(self.key()).map_or(0, |head| head.start_offset));
+        if gaps.last().is_some_and(|last| deleted_below < last.end) {
+            self.log.follow_uploaded_end(uploaded_end);
+        }
         if let Some((first, last)) = first.zip(gaps.last()).filter(|_| self.log.is_awaiting_repair()) {
             self.fail_lost_appends(image, last.end);
             let Some(kept_end) = self.furthest_follower_end(image).map(|end| end.max(first)) else {
@@ -198,7 +208,6 @@ impl Partition {
                 return Ok(());
             }
         }
-        let uploaded_end = self.uploaded_end();
         if !Log::has_uploaded_gap(&gaps, uploaded_end) {
             self.record_leading_with_holes();
         }

@@ -1,6 +1,7 @@
 //! The only replica loses a segment of a partition that is uploaded.
 
 use super::adoption::lose_from;
+use super::retention::set_config;
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS};
 use crate::node::Task;
 use crate::tests::gaps::{remove_segment, use_small_segments};
@@ -27,6 +28,25 @@ fn the_bucket_keeps_and_serves_the_records_of_a_lost_segment() {
             assert_eq!(setup.fixture.partition(TOPIC, 0).log().lost_offset_count(), 0);
             setup = setup.restart_with(|_| ());
         }
+    }
+}
+
+#[test]
+fn a_gap_counts_as_lost_once_its_backup_has_ended() {
+    let setup = Setup::new(&[]);
+    use_small_segments(&setup.fixture.partition(TOPIC, 0));
+    setup.append(6);
+    setup.pass(2 * UPLOAD_INTERVAL_MS);
+    let setup = setup.restart_with(|_| ());
+    remove_segment(&setup.fixture.disk, TOPIC, 0);
+    for (is_backed_up, lost_count) in [("true", 0), ("false", 2)] {
+        set_config(&setup, "remote.backup.enable", is_backed_up);
+        setup.pass(2 * UPLOAD_INTERVAL_MS);
+        for task in [Task::Scrub, Task::Scrub, Task::Controller] {
+            setup.fixture.run(task);
+        }
+        setup.pass(2 * UPLOAD_INTERVAL_MS);
+        assert_eq!(setup.fixture.partition(TOPIC, 0).log().lost_offset_count(), lost_count);
     }
 }
 
