@@ -1,11 +1,12 @@
 //! Iterates over the batches of a segment file, reading either their headers only or their full contents.
 
 use std::io;
+use std::ops::Range;
 
 use chronik_disk::DiskFile;
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchHeader, CRC_COVERS_FROM};
 
-use crate::segment::BatchSummary;
+use crate::segment::{BatchSummary, Segment};
 
 /// The read size for scanning whole batches.
 const SCAN_BUFFER_BYTES: usize = 256 * 1024;
@@ -70,6 +71,8 @@ pub(crate) struct BatchWalker<'a> {
     buffer_position: u64,
     chunk_bytes: usize,
     expected: Option<Expected>,
+    /// The offsets that remain for the next batches, if they are [checked](Self::within).
+    unread: Option<Range<i64>>,
 }
 
 /// The base offset and epoch of the next batch if it continues the log without a gap or an epoch change.
@@ -85,31 +88,48 @@ pub(crate) struct SavedWalk {
     pub(crate) position: u64,
     buffer: Vec<u8>,
     buffer_position: u64,
+    unread: Option<Range<i64>>,
 }
 
 impl SavedWalk {
-    /// A scan that starts at `position`.
-    pub(crate) fn at(position: u64) -> Self {
-        Self { position, ..Self::default() }
+    /// A scan [within](BatchWalker::within) a segment that starts at `position`.
+    pub(crate) fn at(segment: &Segment, position: u64) -> Self {
+        Self { position, unread: Some(segment.base_offset..segment.next_offset), ..Self::default() }
     }
 }
 
 impl<'a> BatchWalker<'a> {
     /// Resumes a scan of whole batches.
     pub(crate) fn resume(file: &'a dyn DiskFile, saved: SavedWalk, end: u64) -> Self {
-        let SavedWalk { position, buffer, buffer_position } = saved;
-        Self { file, position, end, buffer, buffer_position, chunk_bytes: SCAN_BUFFER_BYTES, expected: None }
+        let SavedWalk { position, buffer, buffer_position, unread } = saved;
+        Self { buffer, buffer_position, unread, ..Self::batches(file, position, end) }
     }
 
     /// Pauses the scan for a later [`resume`](Self::resume).
     pub(crate) fn save(self) -> SavedWalk {
-        SavedWalk { position: self.position, buffer: self.buffer, buffer_position: self.buffer_position }
+        let Self { position, buffer, buffer_position, unread, .. } = self;
+        SavedWalk { position, buffer, buffer_position, unread }
     }
 
     /// Creates a walker for reading headers.
     pub(crate) fn headers(file: &'a dyn DiskFile, position: u64, end: u64) -> Self {
         let chunk_bytes = WALK_BUFFER_BYTES;
-        Self { file, position, end, buffer: Vec::new(), buffer_position: 0, chunk_bytes, expected: None }
+        Self {
+            file,
+            position,
+            end,
+            buffer: Vec::new(),
+            buffer_position: 0,
+            chunk_bytes,
+            expected: None,
+            unread: None,
+        }
+    }
+
+    /// Makes the walker fail at a batch whose offsets contradict the segment or a neighbor. No checksum covers a base offset,
+    /// so use this to act on the offsets of a segment that is already known.
+    pub(crate) fn within(self, segment: &Segment) -> Self {
+        Self { unread: Some(segment.base_offset..segment.next_offset), ..self }
     }
 
     /// Enlarges the reads so that one covers all headers between two index entries.
@@ -146,14 +166,14 @@ impl<'a> BatchWalker<'a> {
     /// Returns the next batch's header, or `None` at the end. A truncated batch is an error.
     pub(crate) fn next_header(&mut self) -> Result<Option<FoundBatch>, ScanError> {
         let Some(found) = self.peek_confirmed()? else { return Ok(None) };
-        self.position = found.end_position();
+        self.pass(&found)?;
         Ok(Some(found))
     }
 
     /// Returns the next batch and its bytes, after verifying its CRC.
     pub(crate) fn next_batch(&mut self) -> Result<Option<(FoundBatch, &[u8])>, ScanError> {
         let Some(found) = self.peek_confirmed()? else { return Ok(None) };
-        self.position = found.end_position();
+        self.pass(&found)?;
         if UNVERIFIED_BYTES_MAX < found.header.size_bytes {
             self.check_crc_in_parts(&found)?;
         }
@@ -168,6 +188,34 @@ impl<'a> BatchWalker<'a> {
             .check_crc(bytes)
             .map_err(|error| ScanError::Batch { position: found.position, error })?;
         Ok(Some((found, bytes)))
+    }
+
+    /// Moves past a batch, after checking its offsets. Only the next batch can show that a gap before it is false.
+    fn pass(&mut self, found: &FoundBatch) -> Result<(), ScanError> {
+        if let Some(Range { start, end }) = self.unread {
+            let (first, last) = (found.header.base_offset.get(), found.last_offset());
+            let overlaps = |next: BatchHeader| next.base_offset.get() <= last;
+            let needs_next = start < first && found.end_position() < self.end;
+            if first < start
+                || end <= last
+                || needs_next && self.header_ahead(found.end_position())?.is_some_and(overlaps)
+            {
+                let error = BatchError::Inconsistent("its offsets are out of order");
+                return Err(ScanError::Batch { position: found.position, error });
+            }
+            self.unread = Some(last + 1..end);
+        }
+        self.position = found.end_position();
+        Ok(())
+    }
+
+    /// Reads a later header, and keeps the buffer.
+    fn header_ahead(&self, position: u64) -> io::Result<Option<BatchHeader>> {
+        let at = position.checked_sub(self.buffer_position).and_then(|at| usize::try_from(at).ok());
+        match at.and_then(|at| self.buffer.get(at..)?.get(..BATCH_HEADER_BYTES)) {
+            Some(bytes) => Ok(BatchHeader::parse(bytes).ok()),
+            None => self.header_at(position),
+        }
     }
 
     fn check_crc_in_parts(&mut self, found: &FoundBatch) -> Result<(), ScanError> {

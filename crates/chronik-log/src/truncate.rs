@@ -133,7 +133,7 @@ impl Log {
     }
 
     /// The offset after the last batch that precedes the corruption of `error` in its segment.
-    fn corrupt_offset(&self, error: &LogError) -> Option<i64> {
+    pub(crate) fn corrupt_offset(&self, error: &LogError) -> Option<i64> {
         let LogError::Corrupt { path, position, .. } = error else { return None };
         let (mut offset, _) = names::parse_file(path.file_name()?.to_str()?)?;
         let file = self.dir.open(path, OpenMode::Read).ok()?;
@@ -461,7 +461,7 @@ impl Log {
 /// See [`Log::find_truncation_point`]. `from` is the position of a batch. The new end offset never extends into an
 /// offset gap, so the follower refetches that range from the leader.
 fn find_end(file: &dyn DiskFile, from: u64, segment: &Segment, offset: i64) -> Result<(u64, i64), ScanError> {
-    let mut walker = BatchWalker::headers(file, from, segment.size_bytes);
+    let mut walker = BatchWalker::headers(file, from, segment.size_bytes).within(segment);
     let mut previous_end = (from == 0).then_some(segment.base_offset);
     while let Some(found) = walker.next_header()? {
         if offset <= found.last_offset() {

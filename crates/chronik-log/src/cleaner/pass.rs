@@ -285,7 +285,7 @@ impl Pass {
             }
             self.next_offset = found.last_offset().saturating_add(1);
         }
-        reader.walk = SavedWalk::at(walker.position());
+        reader.walk = SavedWalk::at(segment, walker.position());
         self.read_bytes += reader.walk.position - begun_at;
         if reader.walk.position < segment.size_bytes {
             self.reader = Some(reader);
@@ -516,7 +516,11 @@ impl Pass {
             .log
             .aborted_between(file_generation, Offset(segment.base_offset), Offset(segment.next_offset))
             .map_err(|source| LogError::io("read the transaction index of", &self.log.path(), source))?;
-        Ok(Reader { file, walk: SavedWalk::at(position), aborted: AbortedTransactions::new(aborted) })
+        Ok(Reader {
+            file,
+            walk: SavedWalk::at(segment, position),
+            aborted: AbortedTransactions::new(aborted),
+        })
     }
 
     /// A position in the segment at or before the first dirty offset.

@@ -5,9 +5,9 @@ use crate::common::compaction::*;
 use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::*;
 use chronik_disk::Disk;
-use chronik_log::{AppendOrigin, CleanupPolicy, Log, LogConfig, Repair, Scrubber};
+use chronik_log::{AppendOrigin, CleanupPolicy, Log, LogConfig, Repair, Scrubber, ScrubberOptions};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_types::{LeaderEpoch, TimestampMs};
+use chronik_types::{LeaderEpoch, Offset, TimestampMs};
 
 fn compacted() -> LogConfig {
     LogConfig {
@@ -52,6 +52,32 @@ fn an_older_identical_record_does_not_overwrite_a_valid_one() {
     assert_eq!(node.log().repair(&found[0], &theirs).unwrap(), Repair::Mismatch);
     node.disk.revert_corruption();
     assert_eq!(offsets(), before);
+}
+
+/// The flipped bit makes a key's latest value seem older than its previous one, or the reverse.
+#[test]
+fn a_flipped_base_offset_stops_the_compaction_and_is_repaired() {
+    for (offset, mask) in [(9, 8), (2, 8), (2, 0x80)] {
+        let (node, other) = (file_backed(compacted()), file_backed(compacted()));
+        for log in [node.log(), other.log()] {
+            for at in 0..20_u8 {
+                let key = if [2, 9].contains(&at) { 'k' } else { char::from(b'A' + at) };
+                keyed(&log, &key.to_string(), if at == 9 { "b" } else { "a" });
+            }
+            log.set_high_watermark(log.log_end_offset());
+        }
+        let options = ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() };
+        let (mut scrubber, mut now_ms) = (Scrubber::new(node.manager.clone(), options), 0);
+        assert!(pass(&mut scrubber, &mut now_ms).is_empty());
+        let batch_bytes = all_batches(&node.log(), 1_000)[0].len() as u64;
+        node.disk.corrupt(&segment(0, "log"), batch_bytes * offset + 7, mask).unwrap();
+        clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
+        let found = pass(&mut scrubber, &mut now_ms);
+        assert_eq!(found.first().map(|it| it.offset), Some(Offset(offset.cast_signed())));
+        let theirs = bytes_of(&read_from(&other.log(), found[0].offset.get(), 1 << 20));
+        assert_ne!(node.log().repair(&found[0], &theirs).unwrap(), Repair::Mismatch);
+        assert_eq!(all_consumed(&node.log(), 1_000), all_consumed(&other.log(), 1_000));
+    }
 }
 
 /// One replica has compacted its log and the other has not. All batches have one record of the same size.

@@ -275,6 +275,24 @@ fn a_lost_transaction_index_is_rebuilt() {
 }
 
 /// After a power loss, recovery trusts the indexes of synced segments. So it must sync the ones that it rebuilds.
+/// A flipped base offset must end neither the log nor the replay of the producers.
+#[test]
+fn a_truncation_waits_for_the_repair_of_an_earlier_base_offset() {
+    for index_interval_bytes in [1, 4_096] {
+        let node = Node::new(LogConfig { index_interval_bytes, ..LogConfig::default() });
+        let log = node.log();
+        for producer in [1, 2, 2, 2, 2] {
+            put(&log, within(producer, b"key"));
+        }
+        node.disk.corrupt_reversibly(&segment(0, "log"), 0, 1).unwrap();
+        log.truncate_to(now_at(0), Offset(4)).unwrap_err();
+        node.disk.revert_corruption();
+        log.truncate_to(now_at(0), Offset(4)).unwrap();
+        end(&log, 2, false);
+        assert_eq!(all_aborted(&log), [(2, 1, 4)]);
+    }
+}
+
 #[test]
 fn rebuilt_indexes_of_synced_segments_are_durable() {
     let indexes = |disk: &SimDisk, extension: &str| -> BTreeMap<String, Vec<u8>> {
