@@ -348,8 +348,9 @@ impl LogError {
             | Self::NotAPartition(_)
             | Self::OldFormat { .. }
             | Self::Directory(_)
-            | Self::Locked(_) => ErrorCode::KafkaStorageError,
-            Self::Corrupt { .. } => ErrorCode::CorruptMessage,
+            | Self::Locked(_)
+            // Clients retry, until the batch is repaired or has become a gap.
+            | Self::Corrupt { .. } => ErrorCode::KafkaStorageError,
             Self::Closed => ErrorCode::NotLeaderOrFollower,
             Self::InconsistentTopicId { .. } => ErrorCode::InconsistentTopicId,
         }

@@ -78,14 +78,18 @@ impl Log {
         }
     }
 
-    /// Runs a lookup, and retries it if a segment was replaced concurrently.
+    /// Runs a lookup, and retries it if a segment was replaced concurrently. Requests the repair of a corrupt batch.
     fn retry_if_replaced<T>(&self, lookup: impl Fn(&Self) -> Result<T, LogError>) -> Result<T, LogError> {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
             let file_generation = self.view.lock().file_generation;
             let found = lookup(self);
             if attempts_left == 0 || self.view.lock().file_generation == file_generation {
-                return found;
+                return found.inspect_err(|error| {
+                    if let Some(offset) = self.corrupt_offset(error) {
+                        self.report_suspected_corruption(Offset(offset));
+                    }
+                });
             }
             attempts_left -= 1;
         }

@@ -288,11 +288,8 @@ impl Log {
         };
         let max_bytes = request.max_bytes as u64;
         let first_is_too_large = first.header.size_bytes as u64 > max_bytes;
-        // No checksum covers a base offset, so what follows a batch has to confirm a gap before it.
         let is_misplaced = result.log_end_offset.get() <= first.last_offset()
-            || request.start_offset < first.header.base_offset
-                && (target.next_offset <= first.last_offset()
-                    || is_followed_by(&first, first.last_offset(), &file, target));
+            || follows_false_gap(&first, start_offset, &file, target);
         if is_misplaced
             || upper_bound <= first.last_offset()
             || (first_is_too_large && !request.at_least_one_batch)
@@ -320,19 +317,31 @@ impl Log {
                 cursor.skip_to_end(limit, upper_bound)?;
                 // The corruption may be further from the start offset than the scrubber looks.
                 let report = |offset| self.report_suspected_corruption(Offset(offset));
+                // The end of the read without its last batch, if that follows a gap.
+                let mut before_gap = None;
                 while let Some(found) = cursor.next_header().inspect_err(|_| report(next_offset))? {
-                    if limit < found.end_position() || upper_bound <= found.last_offset() {
-                        // The next read trusts this header only if the index or the previous batch confirms it.
-                        let is_confirmed =
-                            end_position < found.position || found.header.base_offset.get() == next_offset;
-                        next_batch = Some(found).filter(|found| {
-                            is_confirmed && found.last_offset() < upper_bound.min(target.next_offset)
-                        });
-                        // Any batches that the index lookup skipped precede this one.
-                        end_position = end_position.max(found.position);
-                        next_offset = next_offset.max(found.header.base_offset.get());
+                    let base_offset = found.header.base_offset.get();
+                    if end_position < found.position {
+                        // The index has confirmed this header, and skipped the batches before it.
+                        (end_position, next_offset) = (found.position, base_offset);
+                    }
+                    if let Some((position, offset)) = before_gap.filter(|_| base_offset < next_offset) {
+                        report(offset);
+                        (end_position, next_offset) = (position, offset);
                         break;
                     }
+                    if limit < found.end_position() || upper_bound <= found.last_offset() {
+                        // The next read trusts this header only if the index or the previous batch confirms it.
+                        next_batch = Some(found).filter(|found| {
+                            base_offset == next_offset
+                                && found.last_offset() < upper_bound.min(target.next_offset)
+                        });
+                        if !follows_false_gap(&found, next_offset, &file, target) {
+                            next_offset = next_offset.max(base_offset);
+                        }
+                        break;
+                    }
+                    before_gap = (next_offset < base_offset).then_some((end_position, next_offset));
                     end_position = found.end_position();
                     next_offset = found.last_offset().saturating_add(1);
                 }
@@ -423,6 +432,13 @@ impl Log {
         cursor.skip_to_offset(offset)?;
         Ok(cursor.position())
     }
+}
+
+/// Whether `found` starts after `offset`, and what follows it contradicts that. No checksum covers a base offset.
+fn follows_false_gap(found: &FoundBatch, offset: i64, file: &dyn DiskFile, target: &Target) -> bool {
+    offset < found.header.base_offset.get()
+        && (target.next_offset <= found.last_offset()
+            || is_followed_by(found, found.last_offset(), file, target))
 }
 
 /// Whether the batch after `found` starts at or before `offset`.

@@ -144,11 +144,6 @@ impl PartitionReader<'_> {
                 "cannot read records: {error}"
             );
         }
-        // Corrupt data is repaired or becomes a gap, so return a retriable error.
-        if matches!(error, LogError::Corrupt { .. }) {
-            ErrorCode::KafkaStorageError
-        } else {
-            error.error_code()
-        }
+        error.error_code()
     }
 }

@@ -6,10 +6,11 @@ use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::{Node, append, append_values, bases, bytes_of, idempotent, now_at, read_from, segment};
 use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation, SimDisk};
 use chronik_log::{
-    Corruption, LogConfig, LogError, ManagerOptions, ReadRequest, Repair, Scrubber, ScrubberOptions,
+    Corruption, LogConfig, LogError, ManagerOptions, OffsetQuery, ReadRequest, Repair, Scrubber,
+    ScrubberOptions,
 };
 use chronik_protocol::records::BatchIter;
-use chronik_types::Offset;
+use chronik_types::{ErrorCode, Offset, TimestampMs};
 
 /// Enough batches for several segments.
 const BATCH_COUNT: i32 = 40;
@@ -270,6 +271,31 @@ fn a_read_does_not_start_with_a_batch_whose_base_offset_has_grown() {
         assert!(read_from(&node.log(), offset, 1).is_held_back, "{offset}");
         assert_eq!(pass(&mut scrubber, &mut now_ms)[0].offset, Offset(offset));
     }
+}
+
+/// An upload or a coordinator would continue after that batch, and skip the records in between.
+#[test]
+fn a_read_does_not_end_after_a_base_offset_that_has_grown() {
+    for batch_count in [2, 3] {
+        let (node, path) = (replica(), segment(0, "log"));
+        let starts = starts(&node, &path);
+        node.disk.corrupt_reversibly(&path, starts[2] + 7, 4).unwrap();
+        let read = read_from(&node.log(), 0, usize::try_from(starts[batch_count]).unwrap());
+        assert_eq!((read.len_bytes, read.next_offset), (starts[2], Offset(2)), "{batch_count}");
+    }
+}
+
+#[test]
+fn a_lookup_by_timestamp_has_a_corrupt_batch_repaired() {
+    let node = replica();
+    let mut scrubber =
+        Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
+    let mut now_ms = 0;
+    assert!(pass(&mut scrubber, &mut now_ms).is_empty());
+    node.disk.corrupt_reversibly(&segment(0, "log"), 70, 1).unwrap();
+    let error = node.log().offset_for(OffsetQuery::Timestamp(TimestampMs(0))).unwrap_err();
+    assert_eq!(pass(&mut scrubber, &mut now_ms).first().map(|it| it.offset), Some(Offset::ZERO));
+    assert_eq!(error.error_code(), ErrorCode::KafkaStorageError);
 }
 
 /// Records are deleted up to the middle of a batch on all replicas. Clients still read the rest of that batch.
