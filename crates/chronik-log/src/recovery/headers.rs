@@ -10,7 +10,7 @@ use crate::segment::Segment;
 
 impl Recovery<'_> {
     /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. Compaction may leave any gap that
-    /// the next batch does not contradict. If the topic is unknown, a last gap becomes a hole, so that a follower fetches it again.
+    /// the next batch does not contradict. A last gap that only this explains becomes a hole, so that it is fetched again.
     pub(super) fn confirm_header(
         &mut self,
         file: &dyn DiskFile,
@@ -22,8 +22,8 @@ impl Recovery<'_> {
         let (base_offset, epoch) =
             (found.header.base_offset.get(), found.header.partition_leader_epoch.get());
         let follows_gap = segment.next_offset < base_offset;
-        let begins_epoch = self.epochs.latest().map_or(-1, |it| it.epoch) < epoch
-            && self.prior.last_writer == LastWriter::Chronik;
+        let is_own = self.prior.last_writer == LastWriter::Chronik;
+        let begins_epoch = self.epochs.latest().map_or(-1, |it| it.epoch) < epoch && is_own;
         if !follows_gap && !begins_epoch {
             return Ok(());
         }
@@ -35,8 +35,7 @@ impl Recovery<'_> {
         let is_end_known = next_base.is_some()
             || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end);
         let may_end = is_end_known || self.may_have_cleaned(base_offset);
-        let is_guessed = self.config.is_topic_unknown && self.prior.last_writer == LastWriter::Chronik;
-        if follows_gap && next.is_none() && !is_end_known && is_guessed {
+        if follows_gap && next.is_none() && !is_end_known && may_end && is_own {
             self.lost_from.insert(segment.next_offset);
         }
         let reason = if follows_gap && !next.map_or(may_end, |it| end <= it.base_offset.get()) {

@@ -193,6 +193,16 @@ fn a_flipped_base_offset_or_epoch_does_not_make_a_log_newer() {
 }
 
 #[test]
+fn a_flipped_last_base_offset_is_not_taken_for_compaction() {
+    let node = Node::new(LogConfig { has_gaps: true, ..LogConfig::default() });
+    node.manager.shutdown(now_at(0)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    append_values(&node.log(), 1);
+    node.disk.corrupt(&segment(0, "log"), 7, 2).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset::ZERO));
+}
+
+#[test]
 fn only_a_flipped_epoch_costs_the_last_synced_batch_after_a_reboot() {
     for (mask, end) in [(0, 1), (0x40, 0)] {
         let node = Node::new(LogConfig::default());
