@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use chronik_disk::{Disk, OpenMode, SimDisk};
-use chronik_protocol::records::BatchIter;
+use chronik_protocol::records::{Batch, BatchIter};
 
 use super::disks::LOG_DIRS;
 use super::node::DATA_DIR;
@@ -125,11 +125,23 @@ impl Target {
     fn flip(self, disk: &SimDisk, path: &Path, rng: &mut Rng) -> io::Result<FlippedBit> {
         let bytes = contents(disk, path);
         let mut ranges = Vec::new();
-        let mut start = 0;
-        for batch in BatchIter::new(&bytes).map_while(Result::ok).filter(|_| is_segment(path)) {
-            let (covered, end) = (start + COVERED_FROM, start + batch.bytes.len());
-            ranges.push(if self == Self::HeaderBit { start..covered } else { covered..end });
-            start = end;
+        let files = files_in(disk, path.parent().unwrap_or(path), false).filter(|it| is_segment(it));
+        let next_segment = files.filter(|it| path < it).min().and_then(|it| base_offset(&it));
+        let mut previous_end = base_offset(path);
+        let mut batches =
+            BatchIter::new(&bytes).map_while(Result::ok).filter(|_| is_segment(path)).peekable();
+        while let Some(Batch { header, position, .. }) = batches.next() {
+            let end = header.last_offset().map(|last| last.next().get());
+            let next = batches.peek().map(|it| it.header.base_offset.get()).or(next_segment).or(end);
+            // No checksum covers a base offset, so nothing shows that a batch has moved within a gap.
+            let borders_gap = previous_end != Some(header.base_offset.get()) || next != end;
+            let range = match self {
+                Self::HeaderBit if borders_gap => size_of::<i64>()..COVERED_FROM,
+                Self::HeaderBit => 0..COVERED_FROM,
+                _ => COVERED_FROM..header.size_bytes,
+            };
+            ranges.push(position + range.start..position + range.end);
+            previous_end = end;
         }
         let range = ranges.get(rng.index(ranges.len())).cloned().unwrap_or(0..bytes.len());
         let (position, mask) = (range.start + rng.index(range.len()), 1 << rng.below(8));
@@ -190,7 +202,11 @@ pub(super) fn segments(disk: &SimDisk, partition: &str) -> Vec<PathBuf> {
 /// The base offset of a partition's last segment, which may be empty.
 pub(super) fn last_base_offset(disk: &SimDisk, partition: &str) -> Option<i64> {
     let files = LOG_DIRS.into_iter().flat_map(|root| files_in(disk, &Path::new(root).join(partition), false));
-    files.filter(|path| is_segment(path)).filter_map(|path| path.file_stem()?.to_str()?.parse().ok()).max()
+    files.filter(|path| is_segment(path)).filter_map(|path| base_offset(&path)).max()
+}
+
+fn base_offset(segment: &Path) -> Option<i64> {
+    segment.file_stem()?.to_str()?.parse().ok()
 }
 
 pub(super) fn contents(disk: &SimDisk, path: &Path) -> Vec<u8> {

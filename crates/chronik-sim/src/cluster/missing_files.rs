@@ -215,12 +215,6 @@ impl World {
             }
             target => (self.nodes[node].disk.clone(), target),
         };
-        // No checksum covers a base offset, so nothing shows that it has moved if gaps are normal.
-        let logs = || self.nodes.iter().filter_map(|node| node.log(replica.key));
-        let is_compacted = self.plan.is_compacted || !self.plan.is_client_topic(&replica.name.topic);
-        let allows_gaps =
-            is_compacted || logs().any(|log| log.config().cleanup_policy.compact || log.config().has_gaps);
-        let target = if target == Target::HeaderBit && allows_gaps { Target::RecordBit } else { target };
         let segments = segments(&disk, &replica.name.to_string());
         let Some((target, path)) = target.choose(&disk, &segments, &mut self.missing.rng) else {
             return false;
