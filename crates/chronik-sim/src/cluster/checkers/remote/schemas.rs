@@ -24,7 +24,7 @@ impl Checkers {
                 let key =
                     PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
                 if key == schemas {
-                    committed = log.high_watermark().get().max(committed);
+                    committed = log.committed_below().get().max(committed);
                 } else {
                     let end = ends
                         .entry(key)
