@@ -23,6 +23,9 @@ use crate::startup::listing::{self, Listing, Task};
 use crate::startup::{FailedLog, Recovered};
 use crate::{LogError, ManagerOptions, names};
 
+/// The distance between new ids. They differ in many bits, so that a flipped one does not turn one into another.
+const ID_STEP: u128 = 0x9e37_79b9_7f4a_7c15;
+
 /// The id of a directory and its identity file, or why that cannot be read.
 type Identified = Result<(DirId, Option<DirIdentity>), LogError>;
 
@@ -99,7 +102,8 @@ impl LogDirs {
         }
         let identities = self.read_identities(paths)?;
         let taken: Vec<DirId> = identities.iter().flatten().flatten().map(|identity| identity.id).collect();
-        let new_ids = (0..).map(|step| DirId(self.shared.options.dirs.seed.wrapping_add(step)));
+        let (seed, steps) = (self.shared.options.dirs.seed, (0..).map(|step| ID_STEP.wrapping_mul(step)));
+        let new_ids = steps.map(|step| DirId(seed.wrapping_add(step)));
         let is_free = |id: &DirId| *id != DirId::SOLE && !known.contains_key(id) && !taken.contains(id);
         let identified = identities.into_iter().zip(new_ids.filter(is_free)).map(|(identity, new_id)| {
             identity.map(|identity| (identity.as_ref().map_or(new_id, |identity| identity.id), identity))

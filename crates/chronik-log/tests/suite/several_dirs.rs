@@ -232,6 +232,14 @@ fn foreign_and_copied_directories_prevent_the_start() {
     assert!(refusal(&machine).contains("/a and /b have the same id"));
 }
 
+#[test]
+fn no_flipped_bit_gives_a_directory_the_id_of_another() {
+    let machine = used_machine();
+    let [a, b] = [(A, "/a"), (B, "/b")]
+        .map(|(disk, dir)| machine.disks[disk].read_file(&Path::new(dir).join("chronik-log-dir")).unwrap());
+    assert!(1 < a.iter().zip(b).filter(|(a, b)| **a != *b).count());
+}
+
 /// A machine that has lost its placement, and has `orders-1` on both disks.
 fn machine_with_a_duplicate() -> Machine {
     let machine = used_machine();
