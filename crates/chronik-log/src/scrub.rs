@@ -295,7 +295,15 @@ impl Scrubber {
         let now = time.monotonic;
         let (read_bytes, outcome) = recheck.scan.step(time);
         let damage = match outcome {
-            Outcome::Finished => None,
+            Outcome::Finished => {
+                // The reader may have failed at known corruption that another repair has removed.
+                let is_of_log = |it: &&mut Recheck| Arc::ptr_eq(&it.scan.log, &recheck.scan.log);
+                self.rechecks
+                    .iter_mut()
+                    .filter(is_of_log)
+                    .for_each(|it| it.not_before = it.not_before.min(now));
+                None
+            }
             Outcome::Continue => {
                 recheck.tail.take_if(|tail| tail.offsets.start.get() < recheck.scan.next_offset);
                 self.rechecks.push(Recheck { not_before: now, ..recheck });

@@ -286,6 +286,27 @@ fn a_read_does_not_end_after_a_base_offset_that_has_grown() {
 }
 
 #[test]
+fn a_failed_read_ends_the_backoff_of_corruption_that_is_gone() {
+    let node = replica();
+    let mut scrubber =
+        Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
+    node.disk.corrupt_reversibly(&segment(0, "log"), 70, 1).unwrap();
+    let mut run = |now_ms| (0..100).filter_map(|_| scrubber.step(now_at(now_ms)).corruption).count();
+    assert_eq!((0..5).map(&mut run).sum::<usize>(), 1);
+    node.disk.revert_corruption();
+    let upper_bound_offset = Offset(1);
+    let request = ReadRequest {
+        start_offset: Offset::ZERO,
+        max_bytes: 1,
+        at_least_one_batch: true,
+        upper_bound_offset,
+    };
+    node.log().read(request).unwrap_err();
+    assert_eq!((5..20).map(run).sum::<usize>(), 0);
+    node.log().read(request).unwrap();
+}
+
+#[test]
 fn a_lookup_by_timestamp_has_a_corrupt_batch_repaired() {
     let node = replica();
     let mut scrubber =
