@@ -85,11 +85,7 @@ impl Log {
             let file_generation = self.view.lock().file_generation;
             let found = lookup(self);
             if attempts_left == 0 || self.view.lock().file_generation == file_generation {
-                return found.inspect_err(|error| {
-                    if let Some(offset) = self.corrupt_offset(error) {
-                        self.report_suspected_corruption(Offset(offset));
-                    }
-                });
+                return found.inspect_err(|error| _ = self.request_repair(error));
             }
             attempts_left -= 1;
         }
@@ -213,7 +209,7 @@ impl Log {
         let file = self.open_file(file_generation, base_offset, FileKind::Log)?;
         let from =
             self.position_before(file_generation, base_offset, size_bytes, near_offset.min(next_offset))?;
-        let mut walker = BatchWalker::headers(&*file, from, size_bytes);
+        let mut walker = BatchWalker::headers(&*file, from, size_bytes).within(base_offset..next_offset);
         while let Some(found) = walker.next_header()? {
             if found.header.max_timestamp.get() < target.timestamp || found.last_offset() < target.min_offset
             {

@@ -453,7 +453,7 @@ impl Log {
         };
         let mut scan = || -> Result<(), ScanError> {
             let file = self.dir.open(&self.file_path(base_offset, names::LOG), OpenMode::Read)?;
-            let mut walker = BatchWalker::headers(&*file, 0, len_bytes).within(segment);
+            let mut walker = BatchWalker::headers(&*file, 0, len_bytes).within(segment.offsets());
             while let Some(mut batch) = walker.next_header()? {
                 if expected
                     .as_ref()

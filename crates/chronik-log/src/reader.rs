@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_disk::DiskFile;
+use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::BatchError;
 use chronik_types::Offset;
 
@@ -198,6 +198,19 @@ impl Log {
     /// verifies them soon.
     pub fn report_suspected_corruption(&self, offset: Offset) {
         self.dir.shared.suspect(&self.partition, offset.get());
+    }
+
+    /// Reports the corrupt batch that `error` names. Returns `None` if there is none.
+    pub(crate) fn request_repair(&self, error: &LogError) -> Option<()> {
+        let LogError::Corrupt { path, position, .. } = error else { return None };
+        let (mut offset, _) = names::parse_file(path.file_name()?.to_str()?)?;
+        let file = self.dir.open(path, OpenMode::Read).ok()?;
+        let mut walker = BatchWalker::headers(&*file, 0, *position);
+        while let Ok(Some(found)) = walker.next_header() {
+            offset = found.last_offset().saturating_add(1);
+        }
+        self.report_suspected_corruption(Offset(offset));
+        Some(())
     }
 
     pub(crate) fn read_failed(&self, base_offset: i64, error: ScanError) -> LogError {

@@ -94,7 +94,7 @@ pub(crate) struct SavedWalk {
 impl SavedWalk {
     /// A scan [within](BatchWalker::within) a segment that starts at `position`.
     pub(crate) fn at(segment: &Segment, position: u64) -> Self {
-        Self { position, unread: Some(segment.base_offset..segment.next_offset), ..Self::default() }
+        Self { position, unread: Some(segment.offsets()), ..Self::default() }
     }
 }
 
@@ -126,10 +126,10 @@ impl<'a> BatchWalker<'a> {
         }
     }
 
-    /// Makes the walker fail at a batch whose offsets contradict the segment or a neighbor. No checksum covers a base offset,
+    /// Makes the walker fail at a batch that contradicts its segment's `offsets` or a neighbor. No checksum covers a base offset,
     /// so use this to act on the offsets of a segment that is already known.
-    pub(crate) fn within(self, segment: &Segment) -> Self {
-        Self { unread: Some(segment.base_offset..segment.next_offset), ..self }
+    pub(crate) fn within(self, offsets: Range<i64>) -> Self {
+        Self { unread: Some(offsets), ..self }
     }
 
     /// Enlarges the reads so that one covers all headers between two index entries.

@@ -1,6 +1,8 @@
 //! The in-memory metadata of one log segment, and the rules for rolling and indexing it. The data is in the segment's
 //! files.
 
+use std::ops::Range;
+
 use crate::config::LogConfig;
 use crate::index::{Found, Index, OffsetEntry, TimeEntry};
 use crate::txn_index::AbortedTransaction;
@@ -169,6 +171,10 @@ impl Segment {
             || !self.offset_index.unwritten().is_empty()
             || !self.time_index.unwritten().is_empty()
             || !self.txn_index.unwritten().is_empty()
+    }
+
+    pub(crate) fn offsets(&self) -> Range<i64> {
+        self.base_offset..self.next_offset
     }
 
     pub(crate) fn relative(&self, offset: i64) -> Option<u32> {

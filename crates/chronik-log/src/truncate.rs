@@ -75,7 +75,9 @@ impl Log {
         }
         // The scrub covers only committed batches by itself.
         let suspect = |error: &LogError| {
-            self.report_suspected_corruption(Offset(self.corrupt_offset(error).unwrap_or(offset.get() - 1)));
+            if self.request_repair(error).is_none() {
+                self.report_suspected_corruption(Offset(offset.get() - 1));
+            }
         };
         let Some(NewEnd { segment: mut last, file, end_bytes, end_offset }) =
             self.find_new_end(offset.get()).inspect_err(suspect)?
@@ -130,18 +132,6 @@ impl Log {
         self.remove_holes_from(end_offset)?;
         self.mark_changed();
         Ok(true)
-    }
-
-    /// The offset after the last batch that precedes the corruption of `error` in its segment.
-    pub(crate) fn corrupt_offset(&self, error: &LogError) -> Option<i64> {
-        let LogError::Corrupt { path, position, .. } = error else { return None };
-        let (mut offset, _) = names::parse_file(path.file_name()?.to_str()?)?;
-        let file = self.dir.open(path, OpenMode::Read).ok()?;
-        let mut walker = BatchWalker::headers(&*file, 0, *position);
-        while let Ok(Some(found)) = walker.next_header() {
-            offset = found.last_offset().saturating_add(1);
-        }
-        Some(offset)
     }
 
     /// Deletes all data and restarts the log at `offset`.
@@ -461,7 +451,7 @@ impl Log {
 /// See [`Log::find_truncation_point`]. `from` is the position of a batch. The new end offset never extends into an
 /// offset gap, so the follower refetches that range from the leader.
 fn find_end(file: &dyn DiskFile, from: u64, segment: &Segment, offset: i64) -> Result<(u64, i64), ScanError> {
-    let mut walker = BatchWalker::headers(file, from, segment.size_bytes).within(segment);
+    let mut walker = BatchWalker::headers(file, from, segment.size_bytes).within(segment.offsets());
     let mut previous_end = (from == 0).then_some(segment.base_offset);
     while let Some(found) = walker.next_header()? {
         if offset <= found.last_offset() {

@@ -45,7 +45,7 @@ impl Recovery<'_> {
         let mut fresh = Segment::new(segment.base_offset, segment.created_ms);
         let walk = || -> Result<Segment, ScanError> {
             let file = self.dir.open(&path, OpenMode::Read)?;
-            let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes).within(segment);
+            let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes).within(segment.offsets());
             while let Some(found) = walker.next_header()? {
                 fresh.add(found.summary(), self.config.index_interval_bytes);
             }

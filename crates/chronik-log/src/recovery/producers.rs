@@ -71,7 +71,7 @@ pub(crate) fn rebuild_producers(
         let path = dir.file_path(partition, segment.base_offset, names::LOG);
         let replay = |producers: &mut ProducerState| -> Result<(), ScanError> {
             let file = dir.open(&path, OpenMode::Read)?;
-            let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes).within(segment);
+            let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes).within(segment.offsets());
             while let Some(mut found) = walker.next_header()? {
                 if end_offset <= found.header.base_offset.get() {
                     break;

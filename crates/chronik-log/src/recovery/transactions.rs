@@ -127,7 +127,8 @@ impl Recovery<'_> {
             let path = self.dir.file_path(&self.partition, base_offset, names::LOG);
             let mut walk = || -> Result<Index<AbortedTransaction>, ScanError> {
                 let file = self.dir.open(&path, OpenMode::Read)?;
-                let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes).within(segment);
+                let mut walker =
+                    BatchWalker::headers(&*file, 0, segment.size_bytes).within(segment.offsets());
                 let mut index = Index::default();
                 while let Some(mut found) = walker.next_header()? {
                     let marker = read_marker(&*file, &mut found)?;

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 
 use chronik_disk::OpenMode;
-use chronik_protocol::records::BatchHeader;
+use chronik_protocol::records::{BatchError, BatchHeader};
 use chronik_types::{LeaderEpoch, Offset};
 
 use super::{Keep, SetAsideFile};
@@ -193,6 +193,11 @@ impl HeaderCursor<'_> {
     fn verify_current(&self) -> Result<(), LogError> {
         let Some(((generation, base_offset), found)) = self.current else { return Ok(()) };
         let verify = || -> Result<(), ScanError> {
+            let segment = self.log.segment_snapshot_at(base_offset);
+            if segment.is_some_and(|it| it.mismatch(&found.header, None).is_some()) {
+                let error = BatchError::Inconsistent("it has an unexpected leader epoch");
+                return Err(ScanError::Batch { position: found.position, error });
+            }
             let file = self.log.open_file(generation, base_offset, FileKind::Log)?;
             BatchWalker::batches(&*file, found.position, found.end_position()).next_batch().map(drop)
         };
@@ -206,8 +211,8 @@ impl HeaderCursor<'_> {
     fn seek(&mut self, offset: i64) -> Result<Option<BatchHeader>, LogError> {
         let (log, view) = (self.log, self.log.view.lock());
         let Some(segment) = choose_segment(&view.segments, offset) else { return Ok(None) };
-        let (generation, base_offset, size_bytes) =
-            (view.file_generation, segment.base_offset, segment.size_bytes);
+        let (generation, offsets, size_bytes) = (view.file_generation, segment.offsets(), segment.size_bytes);
+        let base_offset = offsets.start;
         drop(view);
         let find = || -> Result<Option<FoundBatch>, ScanError> {
             let position = match self.current.filter(|(key, _)| *key == (generation, base_offset)) {
@@ -215,7 +220,7 @@ impl HeaderCursor<'_> {
                 None => log.position_before(generation, base_offset, size_bytes, offset.max(base_offset))?,
             };
             let file = log.open_file(generation, base_offset, FileKind::Log)?;
-            let mut walker = BatchWalker::headers(&*file, position, size_bytes);
+            let mut walker = BatchWalker::headers(&*file, position, size_bytes).within(offsets);
             while let Some(found) = walker.next_header()? {
                 if offset <= found.last_offset() {
                     return Ok(Some(found));
@@ -223,7 +228,8 @@ impl HeaderCursor<'_> {
             }
             Ok(None)
         };
-        let found = find().map_err(|error| log.read_failed(base_offset, error))?;
+        let found = find().map_err(|error| log.read_failed(base_offset, error));
+        let found = found.inspect_err(|error| _ = log.request_repair(error))?;
         self.current = found.map(|found| ((generation, base_offset), found));
         Ok(found.map(|found| found.header))
     }

@@ -225,6 +225,21 @@ fn a_zeroed_base_offset_after_corrupt_bytes_is_no_loss() {
     assert_eq!(kept_offsets(&node), [0; 0]);
 }
 
+/// The log's base offset or epoch has flipped, where the file's copy is corrupt too.
+#[test]
+fn a_flipped_header_in_the_log_proves_no_loss() {
+    for position in [5, 14] {
+        let node = fetched_again_from(0, small_segments(), 0..0);
+        let file = node.manager.set_aside_files().remove(0);
+        node.disk.corrupt(&file.path(), 70, 1).unwrap();
+        node.disk.corrupt_reversibly(&segment(0, "log"), position, 1).unwrap();
+        node.manager.settle_set_aside(&file, &node.log(), || true, &|_, _, _| true).unwrap_err();
+        node.disk.revert_corruption();
+        settle(&node, true);
+        assert_eq!(kept_offsets(&node), [0; 0]);
+    }
+}
+
 fn tiered() -> LogConfig {
     LogConfig { is_tiered: true, retention_bytes: Some(0), ..small_segments() }
 }
