@@ -5,14 +5,19 @@ use chronik_disk::DiskFile;
 use chronik_protocol::records::{BatchError, BatchHeader};
 
 use super::{LastWriter, Recovery};
+use crate::journal::JournalEntryKind;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 
+/// Either compaction or a flipped bit explains the last base offset. Like a torn batch, it is set aside and fetched again.
+pub(super) const DOUBTFUL_END: BatchError =
+    BatchError::Inconsistent("its base offset may have a flipped bit");
+
 impl Recovery<'_> {
     /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. Compaction may leave any gap that
-    /// the next batch does not contradict. A last gap that only this explains becomes a hole, so that it is fetched again.
+    /// the next batch does not contradict.
     pub(super) fn confirm_header(
-        &mut self,
+        &self,
         file: &dyn DiskFile,
         len: u64,
         segment: &Segment,
@@ -33,10 +38,16 @@ impl Recovery<'_> {
         };
         let end = found.last_offset().saturating_add(1);
         let is_end_known = next_base.is_some()
-            || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end);
+            || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
+            || self
+                .prior
+                .journal_entries
+                .iter()
+                .any(|it| it.kind == JournalEntryKind::Truncate && it.offset == end);
         let may_end = is_end_known || self.may_have_cleaned(base_offset);
-        if follows_gap && next.is_none() && !is_end_known && may_end && is_own {
-            self.lost_from.insert(segment.next_offset);
+        let may_be_flipped = is_own && (base_offset ^ segment.next_offset).count_ones() == 1;
+        if follows_gap && next.is_none() && !is_end_known && may_end && may_be_flipped {
+            return Err(ScanError::Batch { position: found.position, error: DOUBTFUL_END });
         }
         let reason = if follows_gap && !next.map_or(may_end, |it| end <= it.base_offset.get()) {
             "nothing confirms the gap before the base offset"

@@ -64,9 +64,12 @@ pub(crate) enum LastWriter {
 
 /// The state of a partition according to the checkpoints and journals, before its directory is read.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the previous process")]
 pub(crate) struct PriorState {
     /// The partition's entry in the last checkpoint.
     pub(crate) checkpoint: Option<PartitionCheckpoint>,
+    /// Whether the directory's checkpoint is deleted or corrupt.
+    pub(crate) has_lost_checkpoint: bool,
     /// The journal entries since the checkpoint, in order.
     pub(crate) journal_entries: Vec<JournalEntry>,
     /// Whether the machine has rebooted since the checkpoint.

@@ -82,7 +82,8 @@ pub(crate) fn open(
     // Only a checkpoint replaces the first journal.
     let had_checkpoint = !loaded.corrupt.is_empty() || journals.first().is_some_and(|first| 1 < *first);
     // Without a checkpoint the logs' previous lengths are unknown, so assume data loss.
-    if loaded.checkpoint.is_none() && had_checkpoint {
+    let has_lost_checkpoint = loaded.checkpoint.is_none() && had_checkpoint;
+    if has_lost_checkpoint {
         tracing::warn!(dir = %path.display(), "the checkpoint is lost, so the logs may lack records");
         shared.report_data_loss();
     }
@@ -182,6 +183,7 @@ pub(crate) fn open(
         }
         let prior = PriorState {
             checkpoint: checkpointed.remove(&entry.name),
+            has_lost_checkpoint,
             journal_entries: journal_entries.remove(&entry.name).unwrap_or_default(),
             rebooted,
             has_failed_sync,

@@ -199,7 +199,27 @@ fn a_flipped_last_base_offset_is_not_taken_for_compaction() {
     let node = node.restart(Crash::Process, "boot-1");
     append_values(&node.log(), 1);
     node.disk.corrupt(&segment(0, "log"), 7, 2).unwrap();
-    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset::ZERO));
+    let node = node.restart(Crash::Process, "boot-1");
+    assert_eq!((node.log().log_end_offset(), node.manager.has_lost_records()), (Offset(0), false));
+}
+
+/// Nothing then tells a missing segment from offsets that compaction has removed.
+#[test]
+fn a_compacted_log_with_a_gap_between_segments_is_distrusted_if_its_checkpoint_is_lost() {
+    for is_segment_lost in [false, true] {
+        let node = Node::new(LogConfig { has_gaps: true, ..small_segments() });
+        append_values(&node.log(), 40);
+        node.manager.shutdown(now_at(0)).unwrap();
+        node.disk.corrupt(&dir().join("chronik-checkpoint"), 40, 1).unwrap();
+        let cleaned = format!("0\n1\n{} {} 39\n", partition().topic, partition().partition);
+        node.disk.replace_file(&dir().join("cleaner-offset-checkpoint"), cleaned.as_bytes()).unwrap();
+        let second = bases(&node.disk)[1];
+        for extension in ["log", "index", "timeindex"].into_iter().filter(|_| is_segment_lost) {
+            drop(node.disk.remove_file(&segment(second, extension)));
+        }
+        let node = node.restart(Crash::Process, "boot-1");
+        assert_eq!((node.log().hole(), node.log().gaps()), (is_segment_lost.then_some(Offset::ZERO), vec![]));
+    }
 }
 
 #[test]
