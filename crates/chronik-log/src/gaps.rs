@@ -62,6 +62,16 @@ impl Log {
         Some(self.extent_of(hole))
     }
 
+    /// The first hole that follows a batch and is inside a segment. It has no gap, but the next base offset may be corrupt.
+    pub fn hole_inside_segment(&self) -> Option<Offset> {
+        let (view, start) = (self.view.lock(), self.log_start_offset());
+        let first = self.next_stored(&view, start.get()).max(start);
+        self.holes()
+            .into_iter()
+            .map(Offset)
+            .find(|hole| first < *hole && self.next_stored(&view, hole.get()) <= *hole)
+    }
+
     fn extent_of(&self, hole: i64) -> Range<Offset> {
         let from = self.log_start_offset().max(Offset(hole));
         Offset(hole)..self.next_stored(&self.view.lock(), from.get()).max(from)

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_controller::compares_logs;
+use chronik_log::Log;
 use chronik_metadata::{
     Command, CommandBatch, EpochStart, LogGap, LogReport, MetadataImage, PartitionKey, PartitionRef,
     ProposeError, RECOVERY_FORMAT, ReportLog,
 };
-use chronik_types::{LogIndex, MonotonicMs, Now, TopicPartition};
+use chronik_types::{LogIndex, MonotonicMs, Now, Offset, TopicPartition};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -118,20 +119,19 @@ impl Controller {
             return None;
         }
         let (mut report, node) = (describe(&partition), self.cluster.node_id());
-        if state.is_recovering && !state.isr.contains(&node) && !state.elr.contains(&node) {
-            end_at_uncommitted_gap(&mut report, log.committed_below().get());
+        if !state.isr.contains(&node) && !state.elr.contains(&node) {
+            end_at_unconfirmed_gap(&mut report, log);
         }
         Some(report)
     }
 }
 
 /// Omits everything from the first gap above the high watermark on. Those records may never have been committed, so they must
-/// not win against the base, and make consumers skip the gap.
-fn end_at_uncommitted_gap(report: &mut LogReport, high_watermark: i64) {
-    let Some(end) = report.gaps.iter().map(|gap| gap.start_offset).find(|start| high_watermark <= *start)
-    else {
-        return;
-    };
+/// not win an election, and make consumers skip the gap. Neither must a batch whose base offset may be corrupt.
+fn end_at_unconfirmed_gap(report: &mut LogReport, log: &Log) {
+    let uncommitted =
+        report.gaps.iter().map(|gap| gap.start_offset).filter(|it| log.committed_below().get() <= *it);
+    let Some(end) = uncommitted.chain(log.hole_inside_segment().map(Offset::get)).min() else { return };
     report.gaps.retain(|gap| gap.start_offset < end);
     report.epochs.retain(|epoch| epoch.start_offset < end);
     (report.start_offset, report.end_offset) = (report.start_offset.min(end), end);

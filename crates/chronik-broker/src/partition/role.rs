@@ -242,6 +242,7 @@ impl Partition {
             return Err(RoleChangeError::Postponed);
         }
         self.apply_mirror_reset(now, leader_context.image)?;
+        self.drop_unreported_records(now, state)?;
         if self.must_adopt(leader_context.image) {
             drop(appending);
             return self.step_back(

@@ -57,6 +57,24 @@ impl Partition {
         self.log.set_aside(now, &Dropped { from, kept, evidence, may_copy: true }, remove)
     }
 
+    /// Makes the winner of a recovery lead with the log that it has reported, which ends at any unconfirmed gap.
+    pub(super) fn drop_unreported_records(&self, now: Now, state: &PartitionImage) -> Result<(), LogError> {
+        let is_due = self.log.latest_epoch() < state.recovery_epoch
+            && state.recovery_epoch == Some(state.leader_epoch);
+        let elected_end = state.elected_end_after(LeaderEpoch(state.leader_epoch.get().saturating_sub(1)));
+        let is_at_hole = |end: &Offset| {
+            self.log.hole_inside_segment() == Some(*end)
+                || self.log.gaps().iter().any(|gap| gap.contains(end))
+        };
+        match elected_end.filter(|end| is_due && is_at_hole(end)) {
+            // Like a leader with gaps, no replica could give the earlier records back.
+            Some(end) => {
+                self.truncate_to(now, end, Replacement { start: end, diverges: false, has_gaps: true })
+            }
+            None => Ok(()),
+        }
+    }
+
     fn gaps_end(&self) -> Offset {
         self.log.gaps().last().map_or(Offset::ZERO, |gap| gap.end)
     }

@@ -162,6 +162,11 @@ fn a_log_competes_with_the_base_only_up_to_a_gap_above_its_high_watermark() {
         let image = fixture.image();
         let report = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().report_of(NodeId(1));
         assert_eq!(report.map(|it| (it.end_offset, it.gaps.len())), Some(expected));
+        let election = SetPartitionLeader::new(TOPIC, INDEX, Some(NodeId(1)));
+        let recovered = UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).with_recovery(true);
+        apply(&fixture, vec![SetPartitionLeader { unclean: true, ..election }.into(), recovered.into()]);
+        let end = fixture.partition("shared", 0).log().log_end_offset();
+        assert_eq!((end.get(), on_disk(&fixture).contains(&9)), (expected.0, expected.0 < 10));
     }
 }
 

@@ -9,15 +9,11 @@ use crate::journal::JournalEntryKind;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 
-/// Either compaction or a flipped bit explains the last base offset. Like a torn batch, it is set aside and fetched again.
-pub(super) const DOUBTFUL_END: BatchError =
-    BatchError::Inconsistent("its base offset may have a flipped bit");
-
 impl Recovery<'_> {
     /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. Compaction may leave any gap that
-    /// the next batch does not contradict.
+    /// the next batch does not contradict. A last gap that one flipped bit explains too becomes a hole, so that it is fetched again.
     pub(super) fn confirm_header(
-        &self,
+        &mut self,
         file: &dyn DiskFile,
         len: u64,
         segment: &Segment,
@@ -47,7 +43,7 @@ impl Recovery<'_> {
         let may_end = is_end_known || self.may_have_cleaned(base_offset);
         let may_be_flipped = is_own && (base_offset ^ segment.next_offset).count_ones() == 1;
         if follows_gap && next.is_none() && !is_end_known && may_end && may_be_flipped {
-            return Err(ScanError::Batch { position: found.position, error: DOUBTFUL_END });
+            self.lost_from.insert(segment.next_offset);
         }
         let reason = if follows_gap && !next.map_or(may_end, |it| end <= it.base_offset.get()) {
             "nothing confirms the gap before the base offset"

@@ -6,7 +6,6 @@ use std::path::Path;
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BatchError, ControlType, EndTxnMarker};
 
-use super::headers::DOUBTFUL_END;
 use super::producers::read_marker;
 use super::{LastWriter, Recovery};
 use crate::journal::JournalEntryKind;
@@ -209,9 +208,8 @@ impl Recovery<'_> {
             self.reject_old_format(&*file, base_offset, position, len)?;
             let lost_bytes = len.saturating_sub(segment.size_bytes);
             // A crash during an append leaves a partial batch at the end of the log, which is not data loss.
-            let was_being_appended = (matches!(error, BatchError::Truncated { .. }) || error == DOUBTFUL_END)
-                && next_base.is_none()
-                && !self.prior.clean;
+            let was_being_appended =
+                matches!(error, BatchError::Truncated { .. }) && next_base.is_none() && !self.prior.clean;
             if !was_being_appended {
                 self.dir.shared.report_data_loss();
                 self.found_corruption |= !self.was_shortened(base_offset, len);

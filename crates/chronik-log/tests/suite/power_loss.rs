@@ -197,10 +197,9 @@ fn a_flipped_last_base_offset_is_not_taken_for_compaction() {
     let node = Node::new(LogConfig { has_gaps: true, ..LogConfig::default() });
     node.manager.shutdown(now_at(0)).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
-    append_values(&node.log(), 1);
-    node.disk.corrupt(&segment(0, "log"), 7, 2).unwrap();
-    let node = node.restart(Crash::Process, "boot-1");
-    assert_eq!((node.log().log_end_offset(), node.manager.has_lost_records()), (Offset(0), false));
+    append_values(&node.log(), 2);
+    node.disk.corrupt(&segment(0, "log"), node.log().size_bytes() / 2 + 7, 2).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole_inside_segment(), Some(Offset(1)));
 }
 
 /// Nothing then tells a missing segment from offsets that compaction has removed.
