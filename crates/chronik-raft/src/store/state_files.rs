@@ -66,7 +66,7 @@ impl LogStore {
         self.rejoining_up_to = index;
         self.rejoining_unwritten = true;
         let written = match index {
-            Some(index) => self.disk.replace_file(&path, index.to_string().as_bytes()),
+            Some(index) => self.disk.replace_file(&path, format!("{index} {index}").as_bytes()),
             None => self.disk.remove_file_if_exists(&path).and_then(|()| self.disk.sync_dir(&self.dir)),
         };
         written.map_err(|source| StoreError::write(&path, source))?;
@@ -80,8 +80,9 @@ impl LogStore {
         }
         let path = self.dir.join(REJOINING);
         let contents = self.disk.read_file(&path).map_err(|source| StoreError::io("read", &path, source))?;
-        // If the index cannot be parsed, the leader supplies it again.
-        let index = std::str::from_utf8(&contents).ok().and_then(|text| text.parse().ok());
+        // Unless both copies agree, the leader supplies the index again. It also does for a release that stores only one.
+        let copies = std::str::from_utf8(&contents).ok().and_then(|text| text.split_once(' '));
+        let index = copies.filter(|(one, other)| one == other).and_then(|(text, _)| text.parse().ok());
         Ok(Some(index.unwrap_or(REJOIN_INDEX_UNKNOWN)))
     }
 }

@@ -94,6 +94,22 @@ fn a_rejoin_request_is_retried_until_it_is_accepted() {
     assert!(!cluster.node(2).is_rejoining());
 }
 
+#[test]
+fn a_flipped_bit_in_the_rejoin_index_does_not_cost_the_vote() {
+    let mut cluster = Cluster::with_leader();
+    cluster.create(0, 0);
+    replace_disk(&mut cluster, 2);
+    cluster.start(2).unwrap();
+    cluster.lost_kinds = vec![MessageKind::TakenBack];
+    cluster.pass_ms(1_000);
+    cluster.stop(2);
+    cluster.disks[2].corrupt(&Path::new(DIR).join("rejoining"), 1, 8).unwrap();
+    cluster.heal();
+    cluster.start(2).unwrap();
+    cluster.pass_ms(3_000);
+    assert!(!cluster.node(2).is_rejoining());
+}
+
 /// A topic that is large enough to need its own message.
 fn large_topic(number: u32) -> CommandBatch {
     let id = TopicId(u128::from(number) + 1);
