@@ -6,7 +6,7 @@
 //!
 //! The leader replies once a majority without the silent node has confirmed its leadership, and resets the node's
 //! progress as for a new follower. The node then replicates again, but neither votes nor campaigns until it has every
-//! entry that was committed when its request was accepted. This restriction survives restarts.
+//! entry that was committed when its request was accepted. After a restart in that time, it sends a new request.
 
 use std::sync::Arc;
 
@@ -156,7 +156,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// If the disk is full, the index is persisted later. It applies in memory until then.
+    /// If the disk is full, the rejoin file is written later.
     fn set_rejoin_index(&mut self, up_to: u64) -> Result<(), StepError> {
         self.write_rejoining(Some(up_to)).map_err(StepError::Fatal)
     }

@@ -86,7 +86,7 @@ pub(crate) struct LogStore {
     cluster_id_unwritten: bool,
     /// See [`LogStore::rejoining_up_to`].
     rejoining_up_to: Option<u64>,
-    /// Whether `rejoining_up_to` has yet to be persisted because the disk was full.
+    /// Whether the rejoin file has yet to be written because the disk was full.
     rejoining_unwritten: bool,
     /// See [`LogStore::disk_id`].
     disk_id: DiskId,
@@ -143,13 +143,13 @@ impl LogStore {
             if let Some(orphan) = orphan.filter(|_| !names.contains(REJOINING)) {
                 return Err(StoreError::LogMissing { snapshot: dir.join(orphan) });
             }
-            store.rejoining_up_to = store.read_rejoining(&names)?;
+            store.rejoining_up_to = state_files::rejoin_index(&names);
             return Ok((store, Self::first_image()));
         };
         let (wal, frames) = Wal::open(disk.as_ref(), dir, sequence)?;
         let expected = sorted_ids(voters);
         disk.sync_dir(dir).map_err(|source| StoreError::io("sync", dir, source))?;
-        store.rejoining_up_to = store.read_rejoining(&names)?;
+        store.rejoining_up_to = state_files::rejoin_index(&names);
         store.first_voters = None;
         store.next_sequence = sequence.saturating_add(1);
         for frame in frames {

@@ -7,7 +7,7 @@ use chronik_types::DiskId;
 use super::recovery::RECOVERY;
 use super::{LogStore, StoreError};
 
-/// Holds the index that a node with lost metadata must reach before it votes.
+/// Exists while a node with lost metadata may not vote. Release 0.6.0 reads the rejoin index from it.
 pub(super) const REJOINING: &str = "rejoining";
 /// Holds the directory's own id.
 const DISK_ID: &str = "disk-id";
@@ -55,34 +55,30 @@ impl LogStore {
         self.rejoining_up_to
     }
 
-    /// Whether the rejoin index has yet to be persisted.
+    /// Whether the rejoin file has yet to be written.
     pub(crate) fn is_rejoining_unwritten(&self) -> bool {
         self.rejoining_unwritten
     }
 
-    /// Persists the rejoin index. If the disk is full, it still applies to this process.
+    /// Sets the rejoin index, and persists whether there is one. If the disk is full, it still applies to this process.
     pub(crate) fn set_rejoining_up_to(&mut self, index: Option<u64>) -> Result<(), StoreError> {
         let path = self.dir.join(REJOINING);
-        self.rejoining_up_to = index;
+        let was_rejoining = std::mem::replace(&mut self.rejoining_up_to, index).is_some();
+        if was_rejoining && index.is_some() && !self.rejoining_unwritten {
+            return Ok(());
+        }
         self.rejoining_unwritten = true;
         let written = match index {
-            Some(index) => self.disk.replace_file(&path, format!("{index} {index}").as_bytes()),
+            Some(_) => self.disk.replace_file(&path, REJOIN_INDEX_UNKNOWN.to_string().as_bytes()),
             None => self.disk.remove_file_if_exists(&path).and_then(|()| self.disk.sync_dir(&self.dir)),
         };
         written.map_err(|source| StoreError::write(&path, source))?;
         self.rejoining_unwritten = false;
         Ok(())
     }
+}
 
-    pub(super) fn read_rejoining(&self, names: &BTreeSet<String>) -> Result<Option<u64>, StoreError> {
-        if !names.contains(REJOINING) {
-            return Ok(None);
-        }
-        let path = self.dir.join(REJOINING);
-        let contents = self.disk.read_file(&path).map_err(|source| StoreError::io("read", &path, source))?;
-        // Unless both copies agree, the leader supplies the index again. It also does for a release that stores only one.
-        let copies = std::str::from_utf8(&contents).ok().and_then(|text| text.split_once(' '));
-        let index = copies.filter(|(one, other)| one == other).and_then(|(text, _)| text.parse().ok());
-        Ok(Some(index.unwrap_or(REJOIN_INDEX_UNKNOWN)))
-    }
+/// The rejoin index at a start. No checksum covers the file, so the leader supplies the index to each process.
+pub(super) fn rejoin_index(names: &BTreeSet<String>) -> Option<u64> {
+    names.contains(REJOINING).then_some(REJOIN_INDEX_UNKNOWN)
 }
