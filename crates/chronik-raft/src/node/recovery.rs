@@ -14,6 +14,7 @@ use chronik_types::{LogIndex, MonotonicMs, NodeId, Term};
 use raft::GetEntriesContext;
 use raft::eraftpb::{EntryType, Message, MessageType};
 
+use super::rejoin::PRIORITY_OF_ONE_OF_TWO;
 use super::{RaftError, RaftNode, StepError, raw_node};
 use crate::store::{LogStore, node_id};
 
@@ -208,8 +209,15 @@ impl RaftNode {
     pub(super) fn has_same_recovery(&mut self, message: &mut Message) -> Result<bool, StepError> {
         let number = message.priority.cast_unsigned() >> NUMBER_SHIFT;
         message.priority &= !(NUMBER_MAX.cast_signed() << NUMBER_SHIFT);
+        // No checksum covers a node's number, so only a node with all committed entries can make this one drop its log.
+        let is_trusted = message.priority == PRIORITY_OF_ONE_OF_TWO
+            || self.is_log_empty()
+            || matches!(
+                message.get_msg_type(),
+                MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+            );
         // During a write, the recovery file waits for a later message.
-        if self.recovery() < number && self.in_flight.is_none() {
+        if self.recovery() < number && is_trusted && self.in_flight.is_none() {
             self.mark_superseded(number).map_err(StepError::Fatal)?;
         }
         Ok(self.recovery() == number)

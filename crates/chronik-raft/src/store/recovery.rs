@@ -100,6 +100,10 @@ impl LogStore {
             return Ok(());
         }
         let is_done = self.snapshot_in_file && self.snapshot_conf_state == self.only_voter();
+        if is_done {
+            // No other voter is left that could end a rejoin.
+            self.set_rejoining_up_to(None)?;
+        }
         let number = if is_done { number } else { number.saturating_sub(1) };
         self.write_recovery(RecoveryState { number, ..RecoveryState::default() })
     }

@@ -76,6 +76,29 @@ fn the_surviving_node_recovers_with_its_whole_log() {
 }
 
 #[test]
+fn a_corrupt_recovery_number_costs_no_other_node_its_log() {
+    let mut cluster = Cluster::with_leader();
+    cluster.create(0, 0);
+    cluster.stop(2);
+    cluster.disks[2].replace_file(&Path::new(DIR).join("recovery"), b"2").unwrap();
+    cluster.start(2).unwrap();
+    cluster.pass_ms(5_000);
+    assert!(cluster.stopped.iter().all(Option::is_none), "{:?}", cluster.stopped);
+    cluster.create(0, 1);
+    assert!(cluster.has(1, 0) && cluster.has(1, 1));
+}
+
+#[test]
+fn a_recovery_ends_a_rejoin() {
+    let mut cluster = survivor();
+    cluster.disks[0].replace_file(&Path::new(DIR).join("rejoining"), b"99").unwrap();
+    cluster.config = recover("one");
+    cluster.start(0).unwrap();
+    cluster.pass_ms(11_000);
+    assert_eq!((cluster.leaders(), cluster.node(0).is_rejoining()), (vec![0], false));
+}
+
+#[test]
 fn recovery_is_refused_while_other_nodes_may_have_more_metadata() {
     let mut cluster = survivor();
     for (setting, reason) in [("another", "belongs to one"), ("one:7", "the next recovery is one")] {
