@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use chronik_disk::Disk;
 use chronik_log::{LogError, LogManager, ManagerOptions, StartingLogManager};
-use chronik_metadata::{GUARANTEE_FORMAT, MetadataImage};
+use chronik_metadata::{CONFIRMATION_FORMAT, GUARANTEE_FORMAT, MetadataImage};
 use chronik_types::{BrokerEpoch, LogIndex, Now, Term};
 
 use crate::broker::{Broker, BrokerParts};
@@ -57,6 +57,7 @@ impl Recovery {
         let registration_file = RegistrationFile::new(Arc::clone(&disk), data_dir, options.boot_id.clone());
         options.dirs.placement_dir = Some(data_dir.join(METADATA_DIR));
         options.dirs.is_same_boot = registration_file.is_same_boot();
+        options.has_confirmation_format = CONFIRMATION_FORMAT <= image.format_version();
         options.has_guarantee_format = GUARANTEE_FORMAT <= image.format_version();
         options.dirs.node_id = config.node_id;
         options.dirs.cluster_id = image.cluster_id().map(str::to_owned);

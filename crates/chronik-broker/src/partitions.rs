@@ -15,8 +15,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chronik_log::{DirRules, Log, LogConfig, LogError, LogManager, wait_for_lock};
 use chronik_metadata::{
-    ConfigResource, Delta, GUARANTEE_FORMAT, KEPT_END_FORMAT, MetadataImage, PARITY_FORMAT, PartitionChange,
-    PartitionImage, PartitionKey, STANDING_FORMAT, TopicImage,
+    CONFIRMATION_FORMAT, ConfigResource, Delta, GUARANTEE_FORMAT, KEPT_END_FORMAT, MetadataImage,
+    PARITY_FORMAT, PartitionChange, PartitionImage, PartitionKey, STANDING_FORMAT, TopicImage,
 };
 use chronik_replication::{FetchPosition, LeaderSettings};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -319,6 +319,9 @@ impl Partitions {
         }
         if KEPT_END_FORMAT <= image.format_version() {
             self.logs.use_kept_end_format();
+        }
+        if CONFIRMATION_FORMAT <= image.format_version() {
+            self.logs.use_confirmation_format();
         }
         if let Some(cluster_id) = image.cluster_id() {
             self.logs.dirs().set_cluster_id(cluster_id);

@@ -17,6 +17,7 @@ use chronik_types::{
 use smallvec::SmallVec;
 
 use crate::append::{AppendOrigin, AppendResults, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
+use crate::journal::JournalEntryKind;
 use crate::log::{Log, Writer};
 use crate::marker::marker_of;
 use crate::missing_files::WritePosition;
@@ -651,10 +652,11 @@ impl<'a> Appending<'a> {
         if group.batches.is_empty() {
             return Ok(());
         }
-        let mut end = self.log.log_end_offset().get();
+        let (mut end, mut has_gap) = (self.log.log_end_offset().get(), false);
         for BatchSummary { base_offset, last_offset, .. } in group.batches.iter().map(|batch| batch.facts) {
             let (is_next, name) = (end <= base_offset && base_offset <= last_offset, &self.log.partition);
             invariant!("LOG-1", is_next, "{name} ends at {end}, and gets {base_offset} to {last_offset}");
+            has_gap |= end < base_offset;
             end = last_offset.saturating_add(1);
         }
         invariant!(
@@ -664,7 +666,8 @@ impl<'a> Appending<'a> {
             self.log.partition,
             self.next_offset
         );
-        match self.write(&group) {
+        let journaled = if has_gap { self.journal_end() } else { Ok(()) };
+        match journaled.and_then(|()| self.write(&group)) {
             Ok(()) => {
                 self.publish(&mut group);
                 Ok(())
@@ -680,6 +683,17 @@ impl<'a> Appending<'a> {
                 Err(error)
             }
         }
+    }
+
+    /// Tells recovery that the gaps of this group are no corruption. A log that syncs each batch syncs this too.
+    fn journal_end(&self) -> Result<(), LogError> {
+        let dir = &self.log.dir;
+        if !dir.shared.has_confirmation_format.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        dir.require_journal_space()?;
+        self.log.write_journal_entry(JournalEntryKind::Append, self.next_offset)?;
+        if self.config.flush_messages == Some(1) { dir.sync_journal_now() } else { Ok(()) }
     }
 
     fn write(&mut self, group: &Group) -> Result<(), LogError> {

@@ -55,8 +55,10 @@ const WITH_PRODUCERS: u8 = 2;
 const WITH_TRANSACTIONS: u8 = 4;
 /// A flag that is added if each of those numbers is followed by the checksum of the entries. 0.6.0 cannot read it.
 const WITH_ABORT_CHECKSUMS: u8 = 8;
-/// A flag that is added if the holes come last. 0.6.0 cannot read it either.
+/// A flag that is added if the holes follow. 0.6.0 cannot read it either.
 const WITH_HOLES: u8 = 16;
+/// A flag that is added if the cleaner's offset follows those, from format 21.
+const WITH_CLEANED: u8 = 32;
 
 /// One partition in a checkpoint.
 #[derive(Clone, Debug)]
@@ -76,6 +78,8 @@ pub(crate) struct PartitionCheckpoint {
     pub(crate) producers: Option<ProducerState>,
     /// A copy of the `hole` file, which has no checksum.
     pub(crate) holes: Vec<i64>,
+    /// A copy of the offset in the cleaner's file, which has none either. It is 0 for a compacted log that was never cleaned.
+    pub(crate) cleaned_up_to: Option<i64>,
 }
 
 /// A decoded checkpoint.
@@ -129,7 +133,7 @@ impl CheckpointWriter {
             partition,
             *topic_id,
             offsets,
-            (segments, None),
+            (segments, None, None),
             epochs,
             producers.as_ref(),
         );
@@ -154,24 +158,28 @@ fn put_log(
     producers: &ProducerState,
 ) {
     let offsets = [log.deleted_below(), log.log_end_offset(), log.committed_below(), log.recovery_point()];
+    let shared = &log.dir.shared;
+    let cleaned =
+        log.cleaned_up_to().map(Offset::get).or_else(|| log.config().cleanup_policy.compact.then_some(0));
+    let cleaned = cleaned.filter(|_| shared.has_confirmation_format.load(Ordering::Acquire));
     put_partition(
         out,
         &log.partition,
         log.topic_id(),
         offsets.map(Offset::get),
-        (segments, log.dir.shared.has_guarantee_format.load(Ordering::Acquire).then(|| log.holes())),
+        (segments, shared.has_guarantee_format.load(Ordering::Acquire).then(|| log.holes()), cleaned),
         epochs,
         Some(producers),
     );
 }
 
-/// Without `holes`, it writes only what 0.6.0 can read.
+/// Without `holes` and `cleaned`, it writes only what 0.6.0 can read.
 fn put_partition(
     out: &mut Vec<u8>,
     partition: &TopicPartition,
     topic_id: TopicId,
     offsets: [i64; 4],
-    (segments, holes): (&[Segment], Option<Vec<i64>>),
+    (segments, holes, cleaned): (&[Segment], Option<Vec<i64>>, Option<i64>),
     epochs: &EpochCache,
     producers: Option<&ProducerState>,
 ) {
@@ -201,6 +209,7 @@ fn put_partition(
     let checksums = if has_aborts && holes.is_some() { WITH_ABORT_CHECKSUMS } else { 0 };
     let holes = holes.filter(|holes| !holes.is_empty());
     let flags = transactions | checksums | if holes.is_some() { WITH_HOLES } else { 0 };
+    let flags = flags | if cleaned.is_some() { WITH_CLEANED } else { 0 };
     out.push(flags | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
     if let Some(producers) = producers {
         producers.encode(out);
@@ -219,6 +228,9 @@ fn put_partition(
         for hole in holes {
             put_i64(out, hole);
         }
+    }
+    if let Some(cleaned) = cleaned {
+        put_i64(out, cleaned);
     }
 }
 
@@ -280,7 +292,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
         epochs.push(EpochEntry { epoch: reader.read_i32()?, start_offset: reader.read_i64()? });
     }
     let kind = *reader.read_bytes(1)?.first()?;
-    let mut producers = match kind & !(WITH_TRANSACTIONS | WITH_ABORT_CHECKSUMS | WITH_HOLES) {
+    let mut producers = match kind & !(WITH_TRANSACTIONS | WITH_ABORT_CHECKSUMS | WITH_HOLES | WITH_CLEANED) {
         WITHOUT_PRODUCERS => None,
         WITH_PRODUCERS => Some(ProducerState::decode(reader, Encoding::Full)?),
         _ => Some(ProducerState::decode(reader, Encoding::BatchesOnly)?),
@@ -298,6 +310,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
     }
     let hole_count = if kind & WITH_HOLES == 0 { 0 } else { reader.read_u32()? };
     let holes = (0..hole_count).map(|_| reader.read_i64()).collect::<Option<_>>()?;
+    let cleaned_up_to = if kind & WITH_CLEANED == 0 { None } else { Some(reader.read_i64()?) };
     Some(PartitionCheckpoint {
         partition,
         topic_id,
@@ -310,6 +323,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
         epochs: EpochCache::from_entries(epochs),
         producers,
         holes,
+        cleaned_up_to,
     })
 }
 

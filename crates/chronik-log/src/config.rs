@@ -156,6 +156,8 @@ pub struct ManagerOptions {
     /// Whether no node can return to 0.6.0. Checkpoints then include the holes and the checksums of transaction indexes,
     /// and recovery sets aside what it drops.
     pub has_guarantee_format: bool,
+    /// Whether the journal confirms the gaps of appends, and the checkpoint the cleaner's offsets. That needs format 21.
+    pub has_confirmation_format: bool,
     /// The interval between checkpoints.
     pub checkpoint_interval_ms: u64,
     /// A checkpoint is written early once this many bytes have been appended since the last one. This bounds the data
@@ -209,6 +211,7 @@ impl From<&Settings> for ManagerOptions {
         Self {
             boot_id: String::new(),
             has_guarantee_format: false,
+            has_confirmation_format: false,
             checkpoint_interval_ms: 5_000,
             checkpoint_bytes_max: 64 * 1024 * 1024,
             background_sync_interval_ms: 60_000,

@@ -74,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) has_guarantee_format: AtomicBool,
     /// See [`LogManager::use_kept_end_format`](crate::LogManager::use_kept_end_format).
     pub(crate) has_kept_end_format: AtomicBool,
+    /// See [`LogManager::use_confirmation_format`](crate::LogManager::use_confirmation_format).
+    pub(crate) has_confirmation_format: AtomicBool,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
@@ -91,6 +93,7 @@ impl Shared {
             read_ahead: MemoryBudget::new(crate::reader::QUEUED_BYTES_MAX),
             has_guarantee_format: AtomicBool::new(options.has_guarantee_format),
             has_kept_end_format: AtomicBool::new(false),
+            has_confirmation_format: AtomicBool::new(options.has_confirmation_format),
             options,
             counters: LogCounters::default(),
             producer_limits: ProducerLimits::default(),
@@ -457,6 +460,14 @@ impl LogDir {
             self.sync_journal(&path, &*file)?;
         }
         Ok(generation)
+    }
+
+    /// Fails if the disk is full, so that the next journal entry would use the space that is reserved for truncations.
+    pub(crate) fn require_journal_space(&self) -> Result<(), LogError> {
+        let mut journal = self.journal.lock();
+        journal
+            .require_reservation()
+            .map_err(|source| self.write_failed("write the journal", &journal.path(), source))
     }
 
     /// Durably journals that a log has synced segments with these offsets, as if the cleaner had swapped in each for

@@ -38,7 +38,7 @@ const RESERVE_STEP_BYTES: u64 = 128 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum JournalEntryKind {
-    /// Batches are appended.
+    /// Batches are appended. From format 21, the offset is their end if one follows a gap. Otherwise it is 0.
     Append = 1,
     /// The log is truncated to the entry's offset.
     Truncate = 2,
@@ -143,6 +143,12 @@ impl Journal {
             tracing::debug!(path = %self.path().display(), %error, "cannot reserve more disk space for the journal");
         }
         Ok(file)
+    }
+
+    /// Fails if the disk is too full to keep the whole reservation.
+    pub(crate) fn require_reservation(&mut self) -> io::Result<()> {
+        let wanted_bytes = self.len_bytes + RESERVED_BYTES;
+        self.file.as_ref().map_or(Ok(()), |file| self.reservation.require(&**file, wanted_bytes))
     }
 
     /// Releases the reserved disk space.

@@ -487,7 +487,7 @@ impl Log {
 
     pub(crate) fn set_cleaned_up_to(&self, offset: Option<i64>) {
         self.cleaned_up_to.store(offset.unwrap_or(NEVER_CLEANED), Ordering::Release);
-        self.mark_for(&[Visitor::Cleaner, Visitor::CleanerCheckpoint]);
+        self.mark_for(&[Visitor::Cleaner, Visitor::CleanerCheckpoint, Visitor::Checkpoint]);
         self.dir.mark_cleaner_offsets_changed();
     }
 

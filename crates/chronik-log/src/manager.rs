@@ -119,6 +119,11 @@ impl LogManager {
         self.shared.has_kept_end_format.store(true, Ordering::Release);
     }
 
+    /// Sets [`ManagerOptions::has_confirmation_format`](crate::ManagerOptions::has_confirmation_format) after the start.
+    pub fn use_confirmation_format(&self) {
+        self.shared.has_confirmation_format.store(true, Ordering::Release);
+    }
+
     /// The partition's log, if there is one.
     pub fn get(&self, partition: &TopicPartition) -> Option<Arc<Log>> {
         self.logs.read().get(partition).cloned()

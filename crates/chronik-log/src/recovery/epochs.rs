@@ -11,6 +11,7 @@ use chronik_disk::{DirEntry, OpenMode};
 
 use super::{Offsets, Recovery};
 use crate::epoch_cache::{EpochCache, EpochEntry};
+use crate::journal::JournalEntryKind;
 use crate::scan::{BatchWalker, ScanError};
 use crate::segment::Segment;
 use crate::{LogError, names};
@@ -68,6 +69,12 @@ impl Recovery<'_> {
             epochs.truncate_from_start(offsets.log_start);
             epochs == self.epochs
         })
+    }
+
+    /// Whether the file has the epoch of a batch that a crash has kept from the log. A later start would take that for corruption.
+    pub(super) fn epoch_file_is_ahead(&self, log_end: i64) -> bool {
+        (self.has_journal_entry(JournalEntryKind::Append) || self.prior.rebooted && !self.prior.clean)
+            && self.read_epochs().and_then(|it| it.latest()).is_some_and(|it| log_end <= it.start_offset)
     }
 
     /// Adds all epochs from the file that follow the known ones, including those before the truncation offset. For

@@ -5,13 +5,12 @@ use chronik_disk::DiskFile;
 use chronik_protocol::records::{BatchError, BatchHeader};
 
 use super::{LastWriter, Recovery};
-use crate::journal::JournalEntryKind;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 
 impl Recovery<'_> {
-    /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. Compaction may leave any gap that
-    /// the next batch does not contradict. A last gap that one flipped bit explains too becomes a hole, so that it is fetched again.
+    /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. A last gap that only compaction
+    /// explains becomes a hole, so that it is fetched again.
     pub(super) fn confirm_header(
         &mut self,
         file: &dyn DiskFile,
@@ -33,19 +32,28 @@ impl Recovery<'_> {
             next => next.ok().flatten().map(|it| it.header),
         };
         let end = found.last_offset().saturating_add(1);
-        let is_end_known = next_base.is_some()
-            || self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
-            || self
-                .prior
-                .journal_entries
-                .iter()
-                .any(|it| it.kind == JournalEntryKind::Truncate && it.offset == end);
-        let may_end = is_end_known || self.may_have_cleaned(base_offset);
-        let may_be_flipped = is_own && (base_offset ^ segment.next_offset).count_ones() == 1;
-        if follows_gap && next.is_none() && !is_end_known && may_end && may_be_flipped {
-            self.lost_from.insert(segment.next_offset);
-        }
-        let reason = if follows_gap && !next.map_or(may_end, |it| end <= it.base_offset.get()) {
+        let is_confirmed = match next {
+            _ if !follows_gap => true,
+            Some(next) => {
+                end <= next.base_offset.get()
+                    && (next_base.is_some() || self.may_have_gap(segment, base_offset, len))
+            }
+            None if next_base.is_some() || self.is_known_end(segment, end) => true,
+            None => {
+                let may_be_compacted = self.may_have_cleaned(base_offset);
+                if may_be_compacted && is_own {
+                    self.lost_from.insert(segment.next_offset);
+                    // An earlier format, a power loss or a torn append explains why the journal lacks this end.
+                    let options = &self.dir.shared.options;
+                    let was_killed = !self.prior.rebooted || options.dirs.is_same_boot;
+                    if options.has_confirmation_format && was_killed && found.end_position() == len {
+                        self.dir.shared.report_data_loss();
+                    }
+                }
+                may_be_compacted
+            }
+        };
+        let reason = if !is_confirmed {
             "nothing confirms the gap before the base offset"
         } else if begins_epoch && !self.confirms_epoch(&found.header, next) {
             "nothing confirms the new leader epoch"
@@ -53,6 +61,39 @@ impl Recovery<'_> {
             return Ok(());
         };
         Err(ScanError::Batch { position: found.position, error: BatchError::Inconsistent(reason) })
+    }
+
+    /// Whether the active segment may have been written with a gap before `base_offset`. A follower copies its leader's gaps
+    /// whatever the cleanup policy is, and journals that.
+    fn may_have_gap(&self, segment: &Segment, base_offset: i64, len: u64) -> bool {
+        let known = self.known_segment(segment.base_offset);
+        segment.size_bytes == 0
+            || self.may_have_cleaned(base_offset)
+            || known.is_some_and(|it| base_offset < it.next_offset && it.size_bytes <= len)
+            || self.prior.journal_entries.iter().any(|it| base_offset < it.offset)
+    }
+
+    /// Whether the checkpoint or the journal ends the segment at `end`.
+    fn is_known_end(&self, segment: &Segment, end: i64) -> bool {
+        self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
+            || self.prior.checkpoint.as_ref().is_some_and(|it| it.log_end_offset == end)
+            || self.prior.journal_entries.iter().any(|it| it.offset == end)
+    }
+
+    /// The first scanned offset at which the leader epoch file begins a later epoch than the batch has. One of them is corrupt.
+    /// With too low an epoch, a leader would let a follower keep another record of that epoch.
+    pub(super) fn find_understated_epoch(&self, segments: &[Segment]) -> Option<i64> {
+        let checkpoint = self.prior.checkpoint.as_ref()?;
+        let is_file_current = !self.prior.rebooted && !self.prior.has_failed_sync;
+        let scanned_from = checkpoint.log_end_offset.min(self.truncation_offset().unwrap_or(i64::MAX));
+        let scanned_from = scanned_from.max(self.cleaned_end());
+        segments.last().filter(|it| is_file_current && scanned_from < it.next_offset)?;
+        let is_stored = |offset| segments.iter().any(|it| (it.base_offset..it.next_offset).contains(&offset));
+        let file = self.read_epochs()?;
+        let mut starts = file.entries().iter().filter(|it| scanned_from <= it.start_offset);
+        let start =
+            starts.find(|it| self.epoch_at(it.start_offset) < it.epoch && is_stored(it.start_offset))?;
+        Some(start.start_offset)
     }
 
     /// The leader epoch file gets an epoch before its first batch does, and a sync covers both. So if a power loss has undone

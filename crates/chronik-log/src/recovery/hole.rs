@@ -61,6 +61,15 @@ impl Recovery<'_> {
             self.dir.mark_changed();
             found.insert(offset);
         }
+        if let Some(offset) = self.find_understated_epoch(segments) {
+            self.warn(
+                offset,
+                names::LOG,
+                "the leader epoch file has a later epoch than the batch at this offset",
+            );
+            self.dir.shared.report_data_loss();
+            found.insert(offset);
+        }
         if self.has_lost_newest_segment(segments, offsets.log_end) {
             self.warn(offsets.log_end, names::LOG, "the newest segment is missing, but its index exists");
             self.dir.shared.report_data_loss();
@@ -80,21 +89,20 @@ impl Recovery<'_> {
         // A hole that is not new already existed at the checkpoint, whose producer state accounts for it.
         self.producers_invalid_from =
             if self.prior.checkpoint.is_some() { first_new_hole } else { found.first().copied() };
-        if found.is_empty() {
-            found.extend(self.unverifiable_start(segments, offsets.log_start));
-        }
+        found.extend(self.unverifiable_start(segments, offsets.log_start, &found));
         let holes: Vec<i64> = found.range(..offsets.log_end).copied().collect();
         self.write_hole_file(&holes)?;
         Ok(holes)
     }
 
     /// The first stored offset, if only the lost checkpoint could tell a gap between segments from a missing segment. A hole there
-    /// has no gap, so a follower copies the log again, and a leader reports no loss.
-    fn unverifiable_start(&self, segments: &[Segment], log_start: i64) -> Option<i64> {
-        let has_gap =
-            || segments.array_windows().any(|[it, next]| it.next_offset.max(log_start) < next.base_offset);
+    /// has no gap, so a follower copies the log again, and a leader reports no loss. One of `holes` may do that already.
+    fn unverifiable_start(&self, segments: &[Segment], log_start: i64, holes: &BTreeSet<i64>) -> Option<i64> {
+        let mut pairs = self.prior.has_lost_checkpoint.then(|| segments.array_windows())?;
+        let [before, _] = pairs.find(|[it, next]| it.next_offset.max(log_start) < next.base_offset)?;
         let first = segments.iter().find(|it| 0 < it.size_bytes && log_start < it.next_offset)?;
-        (self.prior.has_lost_checkpoint && has_gap()).then(|| first.base_offset.max(log_start))
+        let (start, gap) = (first.base_offset.max(log_start), before.next_offset.max(log_start));
+        holes.iter().all(|hole| *hole < start.min(gap) || gap < *hole).then_some(start)
     }
 
     /// The records below the checkpoint's high watermark that are missing after `log_end`, although no truncation has

@@ -299,9 +299,11 @@ impl Recovery<'_> {
         self.index_aborts(&mut segments)?;
         let producers = self.recover_producers(&segments, offsets.log_end, &earlier_holes)?;
         self.sync_indexes(&segments, &offsets)?;
-        let cleaned_up_to = self.cleaned_up_to();
+        // The cleaner's file has no checksum, and too high an offset would leave deleted keys in the log.
+        let confirmed = self.prior.checkpoint.as_ref().and_then(|it| it.cleaned_up_to).unwrap_or(i64::MAX);
+        let cleaned_up_to = self.cleaned_up_to().map(|offset| offset.min(confirmed));
         self.epochs_changed |= self.prior.has_failed_sync && !self.epochs.entries().is_empty();
-        self.epochs_changed |= self.was_truncated();
+        self.epochs_changed |= self.was_truncated() || self.epoch_file_is_ahead(offsets.log_end);
         self.epochs_changed |= self.epochs.truncate_from_end(offsets.log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(offsets.log_start);
         let mut epochs_unwritten = false;

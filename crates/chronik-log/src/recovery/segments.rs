@@ -316,12 +316,12 @@ impl Recovery<'_> {
             || self.prior.last_writer != LastWriter::Chronik
     }
 
-    fn epoch_at(&self, offset: i64) -> i32 {
+    pub(super) fn epoch_at(&self, offset: i64) -> i32 {
         self.epochs.epoch_for_offset(offset).unwrap_or(-1)
     }
 
     /// Adds a batch to the segment if its offsets and epoch are consistent with the earlier batches.
-    pub(super) fn apply_batch(
+    fn apply_batch(
         &mut self,
         segment: &mut Segment,
         found: &FoundBatch,
@@ -333,11 +333,8 @@ impl Recovery<'_> {
             |reason| ScanError::Batch { position: found.position, error: BatchError::Inconsistent(reason) };
         let base_offset = header.base_offset.get();
         let last_offset = found.last_offset();
-        // The CRC does not cover the base offset and epoch. Offset gaps are valid in closed segments, where compaction
-        // leaves them, and on a follower that replicates a compacted log.
-        let gap_is_normal =
-            next_base.is_some() || segment.size_bytes == 0 || self.may_have_cleaned(base_offset);
-        if base_offset < segment.next_offset || (!gap_is_normal && segment.next_offset < base_offset) {
+        // The CRC does not cover the base offset and epoch. `confirm_header` has checked any gap.
+        if base_offset < segment.next_offset {
             return Err(bad("the base offset does not follow the previous batch"));
         }
         if next_base.is_some_and(|next| next <= last_offset) {

@@ -134,6 +134,7 @@ fn a_replicated_log_with_gaps_survives_the_loss_of_the_metadata() {
     disk.crash(Crash::Process);
     let node = Node::on(disk, LogConfig { is_topic_unknown: true, ..LogConfig::default() }, "boot-1");
     assert_eq!((node.log().log_end_offset(), node.manager.has_lost_records()), (Offset(10), false));
+    assert_eq!(node.log().hole(), None, "the journal confirms the last base offset");
 }
 
 #[test]

@@ -390,3 +390,17 @@ fn an_empty_segment_after_a_gap_is_replaced_for_lower_offsets() {
     assert!(!node.manager.has_lost_records());
     assert!(!bases(&node.disk).contains(&after_gap), "{:?}", bases(&node.disk));
 }
+
+#[test]
+fn retried_appends_with_a_gap_leave_the_journal_its_space_for_truncations() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    let append_at = |offset| {
+        log.append_as_follower(now_at(0), copied(batch(BASE_MS, &[&[7; 9_000]]), offset, 0), LeaderEpoch(0))
+    };
+    append_at(0).unwrap();
+    append_at(1).unwrap();
+    full(&node.disk);
+    assert!((0..40_000).all(|_| append_at(5).is_err()));
+    assert!(log.truncate_to(now_at(0), Offset(1)).unwrap());
+}

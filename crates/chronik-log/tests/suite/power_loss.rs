@@ -194,21 +194,102 @@ fn a_flipped_base_offset_or_epoch_does_not_make_a_log_newer() {
 
 #[test]
 fn a_flipped_last_base_offset_is_not_taken_for_compaction() {
-    let node = Node::new(LogConfig { has_gaps: true, ..LogConfig::default() });
+    for flipped_bits in [2, 6] {
+        let node = Node::new(LogConfig { has_gaps: true, ..LogConfig::default() });
+        node.manager.shutdown(now_at(0)).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        append_values(&node.log(), 2);
+        node.disk.corrupt(&segment(0, "log"), node.log().size_bytes() / 2 + 7, flipped_bits).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        assert_eq!(
+            (node.log().hole_inside_segment(), node.manager.has_lost_records()),
+            (Some(Offset(1)), true)
+        );
+    }
+}
+
+#[test]
+fn a_flipped_epoch_does_not_extend_the_epoch_before_it() {
+    for (mask, hole) in [(0, None), (1, Some(Offset(1)))] {
+        let node = Node::new(LogConfig::default());
+        node.manager.shutdown(now_at(0)).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        let append = |node: &Node, offset, epoch| {
+            let records = copied(batch(BASE_MS, &[b"v"]), offset, epoch);
+            node.log().append_as_follower(now_at(0), records, LeaderEpoch(epoch)).unwrap();
+        };
+        append(&node, 0, 4);
+        node.manager.shutdown(now_at(0)).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        let position = node.log().size_bytes();
+        (1..3).for_each(|offset| append(&node, offset, 5));
+        node.disk.corrupt(&segment(0, "log"), position + 15, mask).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        assert_eq!((node.log().hole(), node.manager.has_lost_records()), (hole, hole.is_some()));
+    }
+}
+
+/// The leader has accepted a loss, or has compacted the log under an earlier policy.
+#[test]
+fn a_replicated_gap_survives_a_crash_whatever_the_cleanup_policy() {
+    for (crash, boot) in [(Crash::Process, "boot-1"), (Crash::PowerLoss { seed: 1 }, "boot-2")] {
+        let node = Node::new(LogConfig { flush_messages: Some(1), ..LogConfig::default() });
+        for offset in [0, 5, 6, 9] {
+            let records = copied(batch(BASE_MS, &[b"v"]), offset, 0);
+            node.log().append_as_follower(now_at(0), records, LeaderEpoch(0)).unwrap();
+        }
+        node.log().sync().unwrap();
+        let node = node.restart(crash, boot);
+        let log = node.log();
+        assert_eq!(
+            (log.log_end_offset(), log.hole(), node.manager.has_lost_records()),
+            (Offset(10), None, false)
+        );
+    }
+}
+
+#[test]
+fn the_checkpoint_corrects_a_flipped_cleaner_offset() {
+    let node =
+        Node::new(LogConfig { cleanup_policy: chronik_log::CleanupPolicy::COMPACT, ..small_segments() });
+    for offset in 0..40 {
+        let records = copied(batch(BASE_MS, &[b"v"]), offset, 0);
+        node.log().append_as_follower(now_at(0), records, LeaderEpoch(0)).unwrap();
+    }
     node.manager.shutdown(now_at(0)).unwrap();
-    let node = node.restart(Crash::Process, "boot-1");
-    append_values(&node.log(), 2);
-    node.disk.corrupt(&segment(0, "log"), node.log().size_bytes() / 2 + 7, 2).unwrap();
-    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole_inside_segment(), Some(Offset(1)));
+    let cleaned = format!("0\n1\n{} {} 8\n", partition().topic, partition().partition);
+    node.disk.replace_file(&dir().join("cleaner-offset-checkpoint"), cleaned.as_bytes()).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().cleaned_up_to(), Some(Offset::ZERO));
+}
+
+#[test]
+fn a_last_gap_of_an_earlier_format_is_fetched_again_but_is_no_loss() {
+    let config = LogConfig { has_gaps: true, ..LogConfig::default() };
+    let options = ManagerOptions { has_confirmation_format: false, ..options("boot-1") };
+    let start = |disk: &SimDisk| Node::with_options(disk.clone(), config.clone(), options.clone());
+    let disk = SimDisk::new();
+    start(&disk).manager.shutdown(now_at(0)).unwrap();
+    let node = start(&disk);
+    for offset in [0, 5] {
+        let records = copied(batch(BASE_MS, &[b"v"]), offset, 0);
+        node.log().append_as_follower(now_at(0), records, LeaderEpoch(0)).unwrap();
+    }
+    drop(node);
+    disk.crash(Crash::Process);
+    let node = start(&disk);
+    assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(1)), false));
 }
 
 /// Nothing then tells a missing segment from offsets that compaction has removed.
 #[test]
 fn a_compacted_log_with_a_gap_between_segments_is_distrusted_if_its_checkpoint_is_lost() {
-    for is_segment_lost in [false, true] {
+    for (is_segment_lost, has_later_hole) in [(false, false), (true, false), (true, true)] {
         let node = Node::new(LogConfig { has_gaps: true, ..small_segments() });
         append_values(&node.log(), 40);
         node.manager.shutdown(now_at(0)).unwrap();
+        if has_later_hole {
+            node.disk.replace_file(&partition_dir().join("hole"), b"39\n").unwrap();
+        }
         node.disk.corrupt(&dir().join("chronik-checkpoint"), 40, 1).unwrap();
         let cleaned = format!("0\n1\n{} {} 39\n", partition().topic, partition().partition);
         node.disk.replace_file(&dir().join("cleaner-offset-checkpoint"), cleaned.as_bytes()).unwrap();

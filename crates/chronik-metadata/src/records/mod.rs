@@ -113,6 +113,8 @@ pub const ACCESS_FORMAT: u32 = 12;
 pub const GUARANTEE_FORMAT: u32 = 17;
 /// The format in which the journal of a log directory has the ends of cleaned segments.
 pub const KEPT_END_FORMAT: u32 = 20;
+/// The format in which the journal confirms the gaps of appends, and the recovery checkpoint the cleaner's offsets.
+pub const CONFIRMATION_FORMAT: u32 = 21;
 
 /// A command's effect on the metadata.
 pub(crate) trait Record {
@@ -300,6 +302,8 @@ records! {
     format 19 {}
     // No new command: the journal of a log directory has the ends of cleaned segments.
     format 20 {}
+    // No new command: files with a checksum confirm the gaps of appends and the cleaner's offsets.
+    format 21 {}
 }
 
 macro_rules! sections {

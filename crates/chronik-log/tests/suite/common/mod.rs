@@ -97,7 +97,7 @@ pub(crate) struct Node {
 }
 
 pub(crate) fn options(boot_id: &str) -> ManagerOptions {
-    ManagerOptions { boot_id: boot_id.to_owned(), ..ManagerOptions::default() }
+    ManagerOptions { boot_id: boot_id.to_owned(), has_confirmation_format: true, ..ManagerOptions::default() }
 }
 
 pub(crate) fn open_manager(
