@@ -11,6 +11,7 @@ use chronik_remote::keys::split_key;
 
 use super::Uploads;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule, Value};
+use crate::cluster::remote::KEYS_TOPIC;
 use crate::cluster::remote::contents::Record;
 use crate::rng::Rng;
 
@@ -58,7 +59,18 @@ impl Checkers {
                 continue;
             };
             let contents = self.remote.catalog.read(store, stored_key, head).unwrap_or_default();
-            let records: BTreeMap<_, _> = contents.records(start).cloned().collect();
+            let mut records: BTreeMap<_, _> = contents.records(start).cloned().collect();
+            if &*topic.name == KEYS_TOPIC {
+                // Once an unacknowledged tombstone has expired, only its earlier upload explains the missing key.
+                let uploaded = lost
+                    .remote
+                    .uploads
+                    .get(&key)
+                    .into_iter()
+                    .flat_map(|it| it.records.range(..head.end_offset()));
+                records
+                    .extend(uploaded.filter(|(_, it)| it.value.is_none()).map(|(at, it)| (*at, it.clone())));
+            }
             let mut known = lost.known.remove(&key).unwrap_or_default();
             known.retain(|offset, _| *offset < head.end_offset() && lost.is_guaranteed(key));
             if topic.name.starts_with('t') {
