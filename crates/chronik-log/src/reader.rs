@@ -11,6 +11,7 @@ mod state;
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -156,6 +157,15 @@ impl Log {
     /// above the upper bound.
     pub fn read(&self, request: ReadRequest) -> Result<ReadResult, LogError> {
         self.read_from(request, ReadSource::Any)
+    }
+
+    /// Whether a read shows that no batch has any of these offsets. An empty read alone does not: its batch may be corrupt.
+    pub fn has_no_batch_in(&self, offsets: Range<Offset>) -> bool {
+        let (start_offset, upper_bound_offset) = (offsets.start, self.log_end_offset());
+        let request =
+            ReadRequest { start_offset, max_bytes: 1, at_least_one_batch: true, upper_bound_offset };
+        self.ends_in_gap_from(start_offset)
+            || self.read(request).is_ok_and(|read| offsets.end <= read.first_offset)
     }
 
     /// Like [`read`](Self::read), from the given source.

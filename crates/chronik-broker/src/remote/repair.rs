@@ -223,6 +223,7 @@ impl Upload<'_> {
                     {
                         write.await?;
                     }
+                    self.check_reached(end).await?;
                 }
                 Part::Skipped(offsets) => {
                     self.add_placeholder(former, offsets.clone()).await?;

@@ -166,6 +166,9 @@ impl Remote {
         if object_count == 0 {
             return Err("the log has no batch where its index expects one".into());
         }
+        if is_indivisible {
+            upload.check_reached(end).await?;
+        }
         upload.commit(&head, start_offset).await?;
         let reached = Offset(self.head(key).end_offset());
         self.note_upload(key, began.monotonic, stable <= reached, is_timed && end <= reached);
@@ -320,6 +323,16 @@ impl<'a> Upload<'a> {
             Ok(())
         };
         Ok(Some((size_bytes, write)))
+    }
+
+    /// Fails if the objects lack a batch below `end`, because a read has stopped at a corrupt header.
+    pub(super) async fn check_reached(&self, end: Offset) -> Result<(), Failure> {
+        let (log, next) = (Arc::clone(self.partition.log()), self.next);
+        if end <= next || self.remote.executor.offload(move || log.has_no_batch_in(next..end)).await {
+            return Ok(());
+        }
+        self.partition.log().report_suspected_corruption(next);
+        Err(format!("the log has a corrupt batch at or after offset {next}").into())
     }
 
     /// Appends an object to the manifest.

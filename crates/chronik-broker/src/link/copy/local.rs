@@ -31,7 +31,9 @@ pub(super) fn local_header(log: &Log, offset: Offset) -> Result<Option<BatchHead
     let upper_bound_offset = log.log_end_offset();
     let request =
         ReadRequest { start_offset: offset, max_bytes: 1, at_least_one_batch: true, upper_bound_offset };
-    let bytes = match log.read(request).map_err(|error| unreadable(&error))?.data {
+    let read = log.read(request).map_err(|error| unreadable(&error))?;
+    let bytes = match read.data {
+        ReadData::Empty if read.is_held_back => return Err(unreadable(&"its batch has a corrupt header")),
         ReadData::Empty => return Ok(None),
         ReadData::Memory(batches) => batches.first().cloned().unwrap_or_default(),
         ReadData::File(region) => {

@@ -1,5 +1,7 @@
 //! Objects that disappear from the bucket, or change in it.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use chronik_metadata::{EpochStart, RemoteHead};
 use chronik_protocol::records::BatchOptions;
@@ -12,6 +14,7 @@ use super::retention::{delete_records, set_config};
 use super::uploads::{COMPACTED, put};
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, code};
 use crate::node::Task;
+use crate::tests::LOG_DIR;
 use crate::tests::gaps::{remove_segment, use_small_segments};
 
 /// Long enough for a routine check and for the retries of an adoption.
@@ -77,6 +80,20 @@ fn only_the_lost_object_of_an_idle_backup_is_uploaded_again() {
         setup.pass(5_000);
         assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn a_repair_does_not_drop_the_records_behind_a_corrupt_header() {
+    let setup = uploaded(&[]);
+    let (key, bytes) = lose(&setup, ".data", 0);
+    let segment = Path::new(LOG_DIR).join(format!("{TOPIC}-0/{:020}.log", 0));
+    setup.fixture.disk.corrupt(&segment, 6, 1).unwrap();
+    setup.pass(REPAIR_MS);
+    setup.fixture.disk.corrupt(&segment, 6, 1).unwrap();
+    setup.bucket.inner.objects().insert(key, bytes);
+    lose_from(&setup, 0);
+    setup.pass(REPAIR_MS);
+    assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
 }
 
 #[test]
