@@ -311,7 +311,7 @@ impl Log {
         };
         let max_bytes = request.max_bytes as u64;
         let first_is_too_large = first.header.size_bytes as u64 > max_bytes;
-        let is_misplaced = result.log_end_offset.get() <= first.last_offset()
+        let is_misplaced = !(start_offset..result.log_end_offset.get()).contains(&first.last_offset())
             || follows_false_gap(&first, start_offset, &file, target);
         if is_misplaced
             || upper_bound <= first.last_offset()
@@ -328,8 +328,7 @@ impl Log {
         }
         let limit = first.position.saturating_add(max_bytes);
         let mut end_position = first.end_position();
-        // Make sure that the reader advances even if the header is corrupt.
-        let mut next_offset = first.last_offset().max(start_offset).saturating_add(1);
+        let mut next_offset = first.last_offset().saturating_add(1);
         let mut next_batch = None;
         if end_position < limit {
             if target.next_offset <= upper_bound && target.size_bytes <= limit {
@@ -414,7 +413,6 @@ impl Log {
                     let overlaps_previous = found.header.base_offset.get() < previous_end;
                     if overlaps_previous && !is_followed_by(&found, start_offset, file, target) {
                         // This is the requested batch, but its header is corrupt.
-                        self.report_suspected_corruption(Offset(start_offset));
                         return Ok(Some(found));
                     }
                     previous_end = previous_end.max(found.last_offset().saturating_add(1));

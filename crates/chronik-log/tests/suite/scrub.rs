@@ -396,8 +396,8 @@ fn a_header_that_overstates_its_offsets_does_not_hide_later_batches() {
     }
 }
 
-/// A corrupt header may claim to end before its batch starts. A read of that batch must not skip to the next one as if
-/// it had been compacted.
+/// A corrupt header may claim to end before its batch starts. A read of that batch waits for the repair. It must
+/// neither return it at other offsets, nor skip it as if it had been compacted.
 #[test]
 fn a_header_that_understates_its_offsets_is_not_skipped() {
     let node = Node::new(LogConfig::default());
@@ -408,7 +408,7 @@ fn a_header_that_understates_its_offsets_is_not_skipped() {
     let position = starts(&node, &segment(0, "log"))[2] + 7;
     node.disk.corrupt_reversibly(&segment(0, "log"), position, 2).unwrap();
     let read = read_from(&node.log(), 2, 1);
-    let outcome = (read.first_offset, read.next_offset, read.is_held_back);
-    assert!(read.first_offset < Offset(3), "{outcome:?}");
-    assert!(Offset(2) < read.next_offset, "the reader must advance: {outcome:?}");
+    assert_eq!((read.len_bytes, read.next_offset, read.is_held_back), (0, Offset(2), true));
+    let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
+    assert_eq!(pass(&mut scrubber, &mut 0).first().map(|it| it.offset), Some(Offset(2)));
 }
