@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use chronik_disk::Disk;
 use chronik_log::{LogError, LogManager, ManagerOptions, StartingLogManager};
-use chronik_metadata::{CONFIRMATION_FORMAT, GUARANTEE_FORMAT, MetadataImage};
+use chronik_metadata::MetadataImage;
 use chronik_types::{BrokerEpoch, LogIndex, Now, Term};
 
 use crate::broker::{Broker, BrokerParts};
-use crate::config::{BrokerConfig, topic_log_config};
+use crate::config::{BrokerConfig, log_format, topic_log_config};
 use crate::controller::RestartState;
 use crate::registration_file::{self, PreviousRegistration, RegistrationFile};
 
@@ -57,8 +57,7 @@ impl Recovery {
         let registration_file = RegistrationFile::new(Arc::clone(&disk), data_dir, options.boot_id.clone());
         options.dirs.placement_dir = Some(data_dir.join(METADATA_DIR));
         options.dirs.is_same_boot = registration_file.is_same_boot();
-        options.has_confirmation_format = CONFIRMATION_FORMAT <= image.format_version();
-        options.has_guarantee_format = GUARANTEE_FORMAT <= image.format_version();
+        options.format = log_format(&image);
         options.dirs.node_id = config.node_id;
         options.dirs.cluster_id = image.cluster_id().map(str::to_owned);
         let values = config.topic_values.with_image(&image, config.node_id);

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chronik_log::{DirRules, Log, LogConfig, LogError, LogManager, wait_for_lock};
 use chronik_metadata::{
-    CONFIRMATION_FORMAT, ConfigResource, Delta, GUARANTEE_FORMAT, KEPT_END_FORMAT, MetadataImage,
-    PARITY_FORMAT, PartitionChange, PartitionImage, PartitionKey, STANDING_FORMAT, TopicImage,
+    ConfigResource, Delta, MetadataImage, PARITY_FORMAT, PartitionChange, PartitionImage, PartitionKey,
+    STANDING_FORMAT, TopicImage,
 };
 use chronik_replication::{FetchPosition, LeaderSettings};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -24,7 +24,7 @@ use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard};
 use rpds::HashTrieMapSync;
 
 use crate::cluster::Cluster;
-use crate::config::{COPY_DIR, topic_log_config};
+use crate::config::{COPY_DIR, log_format, topic_log_config};
 use crate::deleted_topics::DeletedTopics;
 use crate::first_batches::FirstBatches;
 use crate::partition::{
@@ -314,15 +314,7 @@ impl Partitions {
         self.logs
             .dirs()
             .set_rules(DirRules { is_first_only: image.format_version() < PARITY_FORMAT, cordoned });
-        if GUARANTEE_FORMAT <= image.format_version() {
-            self.logs.use_guarantee_format();
-        }
-        if KEPT_END_FORMAT <= image.format_version() {
-            self.logs.use_kept_end_format();
-        }
-        if CONFIRMATION_FORMAT <= image.format_version() {
-            self.logs.use_confirmation_format();
-        }
+        self.logs.raise_format(log_format(image));
         if let Some(cluster_id) = image.cluster_id() {
             self.logs.dirs().set_cluster_id(cluster_id);
         }

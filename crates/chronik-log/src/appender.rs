@@ -27,7 +27,7 @@ use crate::segment::{BatchSummary, Segment};
 use crate::stats::add;
 use crate::tail_ring::{COPY_BELOW_BYTES, TailRing};
 use crate::validate::{ValidatedBatch, validate};
-use crate::{AppendError, LogConfig, LogError, ProducerUser, names};
+use crate::{AppendError, LogConfig, LogError, LogFormat, ProducerUser, names};
 
 /// The maximum number of batches in one vectored write (`IOV_MAX`).
 const GROUP_BATCHES_MAX: usize = 1024;
@@ -688,7 +688,7 @@ impl<'a> Appending<'a> {
     /// Tells recovery that the gaps of this group are no corruption. A log that syncs each batch syncs this too.
     fn journal_end(&self) -> Result<(), LogError> {
         let dir = &self.log.dir;
-        if !dir.shared.has_confirmation_format.load(Ordering::Acquire) {
+        if !dir.shared.format.includes(LogFormat::Confirmation) {
             return Ok(());
         }
         dir.require_journal_space()?;

@@ -15,7 +15,6 @@ pub(crate) mod pacing;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 
 use chronik_disk::{Disk, OpenMode, SpaceReservation, overwrite};
 use chronik_types::{Offset, TopicId, TopicPartition};
@@ -24,10 +23,10 @@ use crate::bytes_io::{ByteReader, put_i32, put_i64, put_str, put_u32, put_u64, p
 use crate::epoch_cache::{EpochCache, EpochEntry};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::log::{Log, View};
-use crate::names;
 use crate::open_transactions::EndedTransactions;
 use crate::producer_state::{Encoding, ProducerState};
 use crate::segment::Segment;
+use crate::{LogFormat, names};
 
 /// "CHRNKCP" and the version of the format.
 const MAGIC: u64 = u64::from_be_bytes(*b"CHRNKCP1");
@@ -161,13 +160,13 @@ fn put_log(
     let shared = &log.dir.shared;
     let cleaned =
         log.cleaned_up_to().map(Offset::get).or_else(|| log.config().cleanup_policy.compact.then_some(0));
-    let cleaned = cleaned.filter(|_| shared.has_confirmation_format.load(Ordering::Acquire));
+    let cleaned = cleaned.filter(|_| shared.format.includes(LogFormat::Confirmation));
     put_partition(
         out,
         &log.partition,
         log.topic_id(),
         offsets.map(Offset::get),
-        (segments, shared.has_guarantee_format.load(Ordering::Acquire).then(|| log.holes()), cleaned),
+        (segments, shared.format.includes(LogFormat::Guarantee).then(|| log.holes()), cleaned),
         epochs,
         Some(producers),
     );

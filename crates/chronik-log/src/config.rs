@@ -11,6 +11,8 @@ use chronik_config::{CleanupPolicy, CompressionType, DEFAULTS, Settings};
 use chronik_protocol::records::{Compression, TimestampType};
 use chronik_types::NodeId;
 
+use crate::LogFormat;
+
 /// The topic settings that affect a log.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
@@ -153,11 +155,8 @@ pub struct ManagerOptions {
     /// The operating system's boot id (`/proc/sys/kernel/random/boot_id`). If it has changed since the last checkpoint,
     /// recovery trusts only synced data and validates the rest.
     pub boot_id: String,
-    /// Whether no node can return to 0.6.0. Checkpoints then include the holes and the checksums of transaction indexes,
-    /// and recovery sets aside what it drops.
-    pub has_guarantee_format: bool,
-    /// Whether the journal confirms the gaps of appends, and the checkpoint the cleaner's offsets. That needs format 21.
-    pub has_confirmation_format: bool,
+    /// The format at the start. See [`LogManager::raise_format`](crate::LogManager::raise_format).
+    pub format: LogFormat,
     /// The interval between checkpoints.
     pub checkpoint_interval_ms: u64,
     /// A checkpoint is written early once this many bytes have been appended since the last one. This bounds the data
@@ -210,8 +209,7 @@ impl From<&Settings> for ManagerOptions {
     fn from(settings: &Settings) -> Self {
         Self {
             boot_id: String::new(),
-            has_guarantee_format: false,
-            has_confirmation_format: false,
+            format: LogFormat::Initial,
             checkpoint_interval_ms: 5_000,
             checkpoint_bytes_max: 64 * 1024 * 1024,
             background_sync_interval_ms: 60_000,

@@ -22,15 +22,16 @@ use crate::dirs::placement::{DirId, Placement};
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
 use crate::flush::{FlushQueue, SyncClass, SyncExecutor, SyncTarget};
+use crate::format::CurrentFormat;
 use crate::io_mutex::IoMutex;
 use crate::journal::{Journal, JournalEntry, JournalEntryKind};
-use crate::names;
 use crate::producer_state::limits::ProducerLimits;
 use crate::removal::RemovalQueue;
 use crate::set_aside::SetAside;
 use crate::stats::{LogCounters, add};
 use crate::synced_topics::SyncedTopics;
 use crate::tail_ring::MemoryBudget;
+use crate::{LogFormat, names};
 
 /// The maximum number of queued corruption reports. Further ones are dropped; the next failed read reports them again.
 const CORRUPTION_REPORTS_MAX: usize = 64;
@@ -70,12 +71,7 @@ pub(crate) struct Shared {
     pub(crate) placement: Placement,
     /// Held while a log's config is replaced.
     pub(crate) synced_topics: Mutex<SyncedTopics>,
-    /// See [`LogManager::use_guarantee_format`](crate::LogManager::use_guarantee_format).
-    pub(crate) has_guarantee_format: AtomicBool,
-    /// See [`LogManager::use_kept_end_format`](crate::LogManager::use_kept_end_format).
-    pub(crate) has_kept_end_format: AtomicBool,
-    /// See [`LogManager::use_confirmation_format`](crate::LogManager::use_confirmation_format).
-    pub(crate) has_confirmation_format: AtomicBool,
+    pub(crate) format: CurrentFormat,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
@@ -91,9 +87,7 @@ impl Shared {
             active_files: ActiveFiles::new(options.active_files_max),
             tail_memory: Arc::new(MemoryBudget::new(options.tail_memory_bytes_max)),
             read_ahead: MemoryBudget::new(crate::reader::QUEUED_BYTES_MAX),
-            has_guarantee_format: AtomicBool::new(options.has_guarantee_format),
-            has_kept_end_format: AtomicBool::new(false),
-            has_confirmation_format: AtomicBool::new(options.has_confirmation_format),
+            format: CurrentFormat::new(options.format),
             options,
             counters: LogCounters::default(),
             producer_limits: ProducerLimits::default(),
@@ -491,7 +485,7 @@ impl LogDir {
         offsets: &Range<i64>,
         replaced_end: i64,
     ) -> impl Iterator<Item = (JournalEntryKind, i64)> + use<> {
-        let has_end = !offsets.is_empty() && self.shared.has_kept_end_format.load(Ordering::Acquire);
+        let has_end = !offsets.is_empty() && self.shared.format.includes(LogFormat::KeptEnd);
         std::iter::once((JournalEntryKind::Clean, replaced_end))
             .chain(has_end.then_some((JournalEntryKind::KeptEnd, offsets.end)))
     }

@@ -23,8 +23,8 @@ use crate::startup::{FailedLog, Recovered, StartingLogManager};
 use crate::stats::LogStats;
 use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{
-    FlushQueue, Log, LogConfig, LogError, ManagerOptions, SyncClass, SyncExecutor, kafka_checkpoint, names,
-    partition_metadata,
+    FlushQueue, Log, LogConfig, LogError, LogFormat, ManagerOptions, SyncClass, SyncExecutor,
+    kafka_checkpoint, names, partition_metadata,
 };
 
 /// Provides a topic's settings, at startup and when a log is created.
@@ -109,19 +109,9 @@ impl LogManager {
         self.holds_deletions.load(Ordering::Acquire)
     }
 
-    /// Sets [`ManagerOptions::has_guarantee_format`](crate::ManagerOptions::has_guarantee_format) after the start.
-    pub fn use_guarantee_format(&self) {
-        self.shared.has_guarantee_format.store(true, Ordering::Release);
-    }
-
-    /// Journals the end of each cleaned segment from now on. Builds without format 20 cannot read such a journal.
-    pub fn use_kept_end_format(&self) {
-        self.shared.has_kept_end_format.store(true, Ordering::Release);
-    }
-
-    /// Sets [`ManagerOptions::has_confirmation_format`](crate::ManagerOptions::has_confirmation_format) after the start.
-    pub fn use_confirmation_format(&self) {
-        self.shared.has_confirmation_format.store(true, Ordering::Release);
+    /// Uses this format from now on, unless a later one is in use.
+    pub fn raise_format(&self, format: LogFormat) {
+        self.shared.format.raise(format);
     }
 
     /// The partition's log, if there is one.

@@ -1,11 +1,23 @@
-//! Converts topic configs to a [`LogConfig`].
+//! Derives the settings of logs from the metadata.
 
 use std::sync::Arc;
 
-use chronik_log::LogConfig;
-use chronik_metadata::{ConfigResource, MetadataImage};
+use chronik_log::{LogConfig, LogFormat};
+use chronik_metadata::{
+    CONFIRMATION_FORMAT, ConfigResource, GUARANTEE_FORMAT, KEPT_END_FORMAT, MetadataImage,
+};
 
 use super::{BrokerValues, RemoteSettings, TimeAndSize, TopicOverrides, topic_settings};
+
+/// Returns what the log directories may store in the cluster's data format.
+pub(crate) fn log_format(image: &MetadataImage) -> LogFormat {
+    match image.format_version() {
+        CONFIRMATION_FORMAT.. => LogFormat::Confirmation,
+        KEPT_END_FORMAT.. => LogFormat::KeptEnd,
+        GUARANTEE_FORMAT.. => LogFormat::Guarantee,
+        _ => LogFormat::Initial,
+    }
+}
 
 /// Returns the log config for a topic's overrides and the broker's defaults.
 pub fn log_config(overrides: &TopicOverrides, broker: &BrokerValues) -> Arc<LogConfig> {

@@ -8,6 +8,7 @@ mod security;
 pub use balance::BalanceConfig;
 pub(crate) use balance::{BALANCE_ENABLED, MOVE_BYTES_PER_SECOND, REPLACE_AFTER_MS};
 pub use chronik_controller::configs::*;
+pub(crate) use log::log_format;
 pub use log::{log_config, topic_log_config};
 pub use remote::RemoteConfig;
 pub(crate) use remote::are_flush_configs;

@@ -5,6 +5,7 @@ use chronik_disk::DiskFile;
 use chronik_protocol::records::{BatchError, BatchHeader};
 
 use super::{LastWriter, Recovery};
+use crate::LogFormat;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 
@@ -46,7 +47,8 @@ impl Recovery<'_> {
                     // An earlier format, a power loss or a torn append explains why the journal lacks this end.
                     let options = &self.dir.shared.options;
                     let was_killed = !self.prior.rebooted || options.dirs.is_same_boot;
-                    if options.has_confirmation_format && was_killed && found.end_position() == len {
+                    if LogFormat::Confirmation <= options.format && was_killed && found.end_position() == len
+                    {
                         self.dir.shared.report_data_loss();
                     }
                 }

@@ -7,14 +7,13 @@
 //! file records the offset, because the next checkpoint accepts the remaining segments as complete.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 
 use chronik_disk::DirEntry;
 
 use super::{LastWriter, Offsets, Recovery};
 use crate::journal::JournalEntryKind;
 use crate::segment::Segment;
-use crate::{LogError, LostTail, holes, names};
+use crate::{LogError, LogFormat, LostTail, holes, names};
 use chronik_types::{LeaderEpoch, Offset, TopicId};
 
 /// A segment that the checkpoint or the journal lists.
@@ -120,7 +119,7 @@ impl Recovery<'_> {
             return Vec::new();
         };
         // The next checkpoint may be written before the metadata format is known.
-        self.dir.shared.has_guarantee_format.store(true, Ordering::Release);
+        self.dir.shared.format.raise(LogFormat::Guarantee);
         let is_open = |hole: &i64| {
             *hole < self.truncation_offset().unwrap_or(i64::MAX)
                 && !segments.iter().any(|it| (it.base_offset..it.next_offset).contains(hole))

@@ -32,7 +32,6 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use chronik_disk::{DirEntry, OpenMode};
 use chronik_types::{LeaderEpoch, Now, PartitionIndex, TopicId, TopicPartition};
@@ -47,7 +46,7 @@ use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 use crate::set_aside::Keep;
 use crate::topic_id_sync::PendingTopicIdSync;
-use crate::{AbortedTransaction, LogConfig, LogError, holes, names};
+use crate::{AbortedTransaction, LogConfig, LogError, LogFormat, holes, names};
 
 pub(crate) use producers::{read_marker, rebuild_producers};
 
@@ -448,7 +447,7 @@ impl Recovery<'_> {
 
     /// The partition under which dropped batches are set aside. Without a topic id, nothing shows whose they are.
     fn set_aside_key(&self) -> Option<(TopicId, PartitionIndex)> {
-        (self.topic_id != TopicId::ZERO && self.dir.shared.has_guarantee_format.load(Ordering::Acquire))
+        (self.topic_id != TopicId::ZERO && self.dir.shared.format.includes(LogFormat::Guarantee))
             .then_some((self.topic_id, self.partition.partition))
     }
 

@@ -1,7 +1,6 @@
 //! Validates and rebuilds the transaction indexes, which list each segment's aborted transactions.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use chronik_disk::OpenMode;
 
@@ -11,7 +10,7 @@ use crate::index::{Index, IndexEntry};
 use crate::scan::{BatchWalker, ScanError};
 use crate::segment::Segment;
 use crate::txn_index::AbortedTransaction;
-use crate::{LogError, names};
+use crate::{LogError, LogFormat, names};
 
 impl Recovery<'_> {
     /// Loads the transaction index of a trusted segment. Entries from `end_offset` on are truncated, and the scan adds
@@ -28,7 +27,7 @@ impl Recovery<'_> {
         let listed = std::mem::take(&mut segment.txn_index);
         if listed.has_listed_checksum() {
             // The next checkpoint may be written before the metadata format is known.
-            self.dir.shared.has_guarantee_format.store(true, Ordering::Release);
+            self.dir.shared.format.raise(LogFormat::Guarantee);
         }
         if self.file_len(base_offset, names::TXN_INDEX).is_none() && known_count.unwrap_or(0) == 0 {
             return Ok(());

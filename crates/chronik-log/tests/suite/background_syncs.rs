@@ -293,7 +293,6 @@ fn index_entries_that_are_missing_below_the_snapshot_are_rebuilt() {
 fn a_changed_transaction_index_entry_below_the_snapshot_is_rebuilt() {
     let config = LogConfig { index_interval_bytes: 150, ..LogConfig::default() };
     let node = start(SimDisk::new(), &config, "boot-1", 0);
-    node.manager.use_guarantee_format();
     write(&node.log(), 0, 600, 10).unwrap();
     run(&node.manager, 0..70);
     let disk = node.disk.durable_copy();

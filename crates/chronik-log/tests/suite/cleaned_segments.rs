@@ -24,9 +24,7 @@ fn compacted_config() -> LogConfig {
 }
 
 fn compacted_node() -> Node {
-    let node = Node::new(compacted_config());
-    node.manager.use_kept_end_format();
-    node
+    Node::new(compacted_config())
 }
 
 fn append_keys(log: &Log, has_unique_keys: bool) {

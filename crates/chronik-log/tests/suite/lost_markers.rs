@@ -243,7 +243,6 @@ fn a_damaged_transaction_index_is_rebuilt_and_never_read_as_complete() {
                 damages.iter().flat_map(|it| ["", "K", "R"].map(|event| (it, event)))
             {
                 let node = file_backed(small_segments());
-                node.manager.use_guarantee_format();
                 write(&node, script);
                 let node = run(node, "S");
                 let read = |node: &Node, base_offset| {

@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use chronik_disk::{Crash, Disk, Fault, FaultRule, OpenMode, Operation, SimDisk};
-use chronik_log::{AppendOrigin, LogConfig, ManagerOptions, read_set_aside_batches};
+use chronik_log::{AppendOrigin, LogConfig, LogFormat, ManagerOptions, read_set_aside_batches};
 use chronik_protocol::records::BatchIter;
 use chronik_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
@@ -74,7 +74,6 @@ fn records_that_were_fetched_again_outlast_the_deletion_of_the_journal() {
     node.manager.shutdown(now_at(0)).unwrap();
     node.disk.remove_file(&segment(0, "log")).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
-    node.manager.use_guarantee_format();
     node.manager.shutdown(now_at(0)).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
     node.log().truncate_to(now_at(0), Offset(0)).unwrap();
@@ -173,7 +172,10 @@ fn hole_outlasts_the_deletion_of_its_file() {
     let hole = bases(&node.disk)[1];
     node.disk.remove_file(&segment(hole, "log")).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
-    node.manager.use_guarantee_format();
+    node.manager.shutdown(now_at(0)).unwrap();
+    // A node that has lost its metadata does not know the format at its start.
+    let options = ManagerOptions { format: LogFormat::Initial, ..options("boot-1") };
+    let node = Node::with_options(node.disk.clone(), small_segments(), options);
     node.manager.shutdown(now_at(0)).unwrap();
     node.disk.remove_file(&partition_dir().join("hole")).unwrap();
     assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset(hole)));
@@ -265,7 +267,7 @@ fn the_checkpoint_corrects_a_flipped_cleaner_offset() {
 #[test]
 fn a_last_gap_of_an_earlier_format_is_fetched_again_but_is_no_loss() {
     let config = LogConfig { has_gaps: true, ..LogConfig::default() };
-    let options = ManagerOptions { has_confirmation_format: false, ..options("boot-1") };
+    let options = ManagerOptions { format: LogFormat::KeptEnd, ..options("boot-1") };
     let start = |disk: &SimDisk| Node::with_options(disk.clone(), config.clone(), options.clone());
     let disk = SimDisk::new();
     start(&disk).manager.shutdown(now_at(0)).unwrap();
@@ -347,8 +349,7 @@ fn last_batch_whose_epoch_is_not_confirmed_is_set_aside() {
     disk.corrupt(&segment(0, "log"), 14, 0x40).unwrap();
     disk.crash(Crash::PowerLoss { seed: 1 });
     drop(node);
-    let options = ManagerOptions { has_guarantee_format: true, ..options("boot-2") };
-    let node = Node::with_options(disk, LogConfig::default(), options);
+    let node = Node::with_options(disk, LogConfig::default(), options("boot-2"));
     assert_eq!(node.log().log_end_offset(), Offset(0));
     let batches = read_set_aside_batches(&node.disk, &dir(), TOPIC_ID, partition().partition).unwrap();
     assert_eq!(records_of(&batches), [(0, b"value 0".to_vec())]);
@@ -379,8 +380,7 @@ fn batches_after_lost_data_are_set_aside() {
         disk.sync_dir(&partition_dir()).unwrap();
         disk.crash(Crash::PowerLoss { seed: 1 });
         drop(node);
-        let options = ManagerOptions { has_guarantee_format: true, ..options("boot-2") };
-        let node = Node::with_options(disk, small_segments(), options);
+        let node = Node::with_options(disk, small_segments(), options("boot-2"));
         assert_eq!(node.log().log_end_offset(), Offset(bases[1]));
         let batches = read_set_aside_batches(&node.disk, &dir(), TOPIC_ID, partition().partition).unwrap();
         let offsets: Vec<_> =

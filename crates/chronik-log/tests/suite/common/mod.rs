@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chronik_disk::{Crash, Disk, SimDisk};
 use chronik_log::{
-    AppendError, AppendOrigin, Appended, Log, LogConfig, LogManager, ManagerOptions, ReadData, ReadRequest,
-    ReadResult,
+    AppendError, AppendOrigin, Appended, Log, LogConfig, LogFormat, LogManager, ManagerOptions, ReadData,
+    ReadRequest, ReadResult,
 };
 use chronik_protocol::records::{
     BatchBuilder, BatchIter, BatchOptions, Compression, RecordIter, patch_append,
@@ -97,7 +97,11 @@ pub(crate) struct Node {
 }
 
 pub(crate) fn options(boot_id: &str) -> ManagerOptions {
-    ManagerOptions { boot_id: boot_id.to_owned(), has_confirmation_format: true, ..ManagerOptions::default() }
+    ManagerOptions {
+        boot_id: boot_id.to_owned(),
+        format: LogFormat::Confirmation,
+        ..ManagerOptions::default()
+    }
 }
 
 pub(crate) fn open_manager(
