@@ -30,7 +30,7 @@ impl Recovery<'_> {
             }
             return;
         }
-        match self.read_epochs() {
+        match self.epoch_file().cloned() {
             Some(epochs) => {
                 self.epochs = epochs;
                 // A full disk may have prevented rewriting the file after a truncation.
@@ -55,16 +55,19 @@ impl Recovery<'_> {
         }
     }
 
-    /// Reads the leader epoch file. Returns `None` if it is missing or corrupt.
-    pub(super) fn read_epochs(&self) -> Option<EpochCache> {
-        let contents = self.dir.disk.read_file(&self.path.join(names::LEADER_EPOCH_CHECKPOINT)).ok()?;
-        EpochCache::from_file(std::str::from_utf8(&contents).ok()?)
+    /// The leader epoch file, which is read on first use. Returns `None` if it is missing or corrupt.
+    pub(super) fn epoch_file(&self) -> Option<&EpochCache> {
+        let read = || {
+            let contents = self.dir.disk.read_file(&self.path.join(names::LEADER_EPOCH_CHECKPOINT)).ok()?;
+            EpochCache::from_file(std::str::from_utf8(&contents).ok()?)
+        };
+        self.epoch_file.get_or_init(read).as_ref()
     }
 
     /// Whether the next recovery would derive the same epochs from the unchanged file. That is the case if its only
     /// extra epochs are empty or belong to deleted records.
     pub(super) fn epoch_file_is_equivalent(&self, offsets: &Offsets) -> bool {
-        self.read_epochs().is_some_and(|mut epochs| {
+        self.epoch_file().cloned().is_some_and(|mut epochs| {
             epochs.truncate_from_end(offsets.log_end);
             epochs.truncate_from_start(offsets.log_start);
             epochs == self.epochs
@@ -74,13 +77,13 @@ impl Recovery<'_> {
     /// Whether the file has the epoch of a batch that a crash has kept from the log. A later start would take that for corruption.
     pub(super) fn epoch_file_is_ahead(&self, log_end: i64) -> bool {
         (self.has_journal_entry(JournalEntryKind::Append) || self.prior.rebooted && !self.prior.clean)
-            && self.read_epochs().and_then(|it| it.latest()).is_some_and(|it| log_end <= it.start_offset)
+            && self.epoch_file().and_then(EpochCache::latest).is_some_and(|it| log_end <= it.start_offset)
     }
 
     /// Adds all epochs from the file that follow the known ones, including those before the truncation offset. For
     /// example, with a checkpoint at 3 and a truncation to 6, an epoch may have started at 4.
     fn add_later_epochs(&mut self) {
-        let Some(file) = self.read_epochs() else { return };
+        let Some(file) = self.epoch_file().cloned() else { return };
         let (latest, offset) = self.epochs.latest().map_or((-1, i64::MIN), |it| (it.epoch, it.start_offset));
         for entry in file.entries() {
             if offset <= entry.start_offset && latest < entry.epoch {
@@ -93,8 +96,8 @@ impl Recovery<'_> {
     /// lacks this one, the whole gap counts toward it, as on a follower.
     pub(super) fn add_epoch(&mut self, epoch: i32, previous_end: i64, base_offset: i64) {
         let latest = self.epochs.latest().map_or(-1, |it| it.epoch);
-        let file = (previous_end < base_offset).then(|| self.read_epochs()).flatten();
-        if let Some(file) = file.filter(|it| it.epoch_for_offset(base_offset) == Some(epoch)) {
+        let file = (previous_end < base_offset).then(|| self.epoch_file()).flatten();
+        if let Some(file) = file.filter(|it| it.epoch_for_offset(base_offset) == Some(epoch)).cloned() {
             for entry in file.entries().iter().filter(|it| latest < it.epoch && it.epoch <= epoch) {
                 self.epochs.assign(entry.epoch, entry.start_offset.max(previous_end));
             }

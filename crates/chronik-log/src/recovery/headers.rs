@@ -6,8 +6,20 @@ use chronik_protocol::records::{BatchError, BatchHeader};
 
 use super::{LastWriter, Recovery};
 use crate::LogFormat;
+use crate::epoch_cache::EpochCache;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
+
+/// What is known about the gap before a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum GapEvidence {
+    /// A later batch or segment, the checkpoint or the journal agrees with the batch's offsets.
+    Confirmed,
+    /// Compaction may explain the gap, but so may a flipped bit in the log's last batch.
+    MayBeCompacted,
+    /// The batch is corrupt.
+    Missing,
+}
 
 impl Recovery<'_> {
     /// Rejects a batch that follows a gap or begins an epoch, unless something else agrees. A last gap that only compaction
@@ -20,9 +32,8 @@ impl Recovery<'_> {
         found: &FoundBatch,
         next_base: Option<i64>,
     ) -> Result<(), ScanError> {
-        let (base_offset, epoch) =
-            (found.header.base_offset.get(), found.header.partition_leader_epoch.get());
-        let follows_gap = segment.next_offset < base_offset;
+        let epoch = found.header.partition_leader_epoch.get();
+        let follows_gap = segment.next_offset < found.header.base_offset.get();
         let is_own = self.prior.last_writer == LastWriter::Chronik;
         let begins_epoch = self.epochs.latest().map_or(-1, |it| it.epoch) < epoch && is_own;
         if !follows_gap && !begins_epoch {
@@ -32,30 +43,17 @@ impl Recovery<'_> {
             Err(ScanError::Io(source)) => return Err(ScanError::Io(source)),
             next => next.ok().flatten().map(|it| it.header),
         };
-        let end = found.last_offset().saturating_add(1);
-        let is_confirmed = match next {
-            _ if !follows_gap => true,
-            Some(next) => {
-                end <= next.base_offset.get()
-                    && (next_base.is_some() || self.may_have_gap(segment, base_offset, len))
+        let evidence = follows_gap.then(|| self.gap_evidence(segment, len, found, next, next_base));
+        if evidence == Some(GapEvidence::MayBeCompacted) && is_own {
+            self.lost_from.insert(segment.next_offset);
+            // An earlier format, a power loss or a torn append explains why the journal lacks this end.
+            let options = &self.dir.shared.options;
+            let was_killed = !self.prior.rebooted || options.dirs.is_same_boot;
+            if LogFormat::Confirmation <= options.format && was_killed && found.end_position() == len {
+                self.dir.shared.report_data_loss();
             }
-            None if next_base.is_some() || self.is_known_end(segment, end) => true,
-            None => {
-                let may_be_compacted = self.may_have_cleaned(base_offset);
-                if may_be_compacted && is_own {
-                    self.lost_from.insert(segment.next_offset);
-                    // An earlier format, a power loss or a torn append explains why the journal lacks this end.
-                    let options = &self.dir.shared.options;
-                    let was_killed = !self.prior.rebooted || options.dirs.is_same_boot;
-                    if LogFormat::Confirmation <= options.format && was_killed && found.end_position() == len
-                    {
-                        self.dir.shared.report_data_loss();
-                    }
-                }
-                may_be_compacted
-            }
-        };
-        let reason = if !is_confirmed {
+        }
+        let reason = if evidence == Some(GapEvidence::Missing) {
             "nothing confirms the gap before the base offset"
         } else if begins_epoch && !self.confirms_epoch(&found.header, next) {
             "nothing confirms the new leader epoch"
@@ -63,6 +61,26 @@ impl Recovery<'_> {
             return Ok(());
         };
         Err(ScanError::Batch { position: found.position, error: BatchError::Inconsistent(reason) })
+    }
+
+    /// What agrees with the gap before a batch. `next` is the segment's next batch, and `next_base` the next segment.
+    fn gap_evidence(
+        &self,
+        segment: &Segment,
+        len: u64,
+        found: &FoundBatch,
+        next: Option<BatchHeader>,
+        next_base: Option<i64>,
+    ) -> GapEvidence {
+        let (base_offset, end) = (found.header.base_offset.get(), found.last_offset().saturating_add(1));
+        match next {
+            Some(next) if next.base_offset.get() < end => GapEvidence::Missing,
+            _ if next_base.is_some() => GapEvidence::Confirmed,
+            Some(_) if self.may_have_gap(segment, base_offset, len) => GapEvidence::Confirmed,
+            None if self.is_known_end(segment, end) => GapEvidence::Confirmed,
+            None if self.may_have_cleaned(base_offset) => GapEvidence::MayBeCompacted,
+            _ => GapEvidence::Missing,
+        }
     }
 
     /// Whether the active segment may have been written with a gap before `base_offset`. A follower copies its leader's gaps
@@ -75,7 +93,8 @@ impl Recovery<'_> {
             || self.prior.journal_entries.iter().any(|it| base_offset < it.offset)
     }
 
-    /// Whether the checkpoint or the journal ends the segment at `end`.
+    /// Whether the checkpoint or the journal ends the segment at `end`. Any kind of entry counts, because a truncation
+    /// sets the end too.
     fn is_known_end(&self, segment: &Segment, end: i64) -> bool {
         self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
             || self.prior.checkpoint.as_ref().is_some_and(|it| it.log_end_offset == end)
@@ -91,7 +110,7 @@ impl Recovery<'_> {
         let scanned_from = scanned_from.max(self.cleaned_end());
         segments.last().filter(|it| is_file_current && scanned_from < it.next_offset)?;
         let is_stored = |offset| segments.iter().any(|it| (it.base_offset..it.next_offset).contains(&offset));
-        let file = self.read_epochs()?;
+        let file = self.epoch_file()?;
         let mut starts = file.entries().iter().filter(|it| scanned_from <= it.start_offset);
         let start =
             starts.find(|it| self.epoch_at(it.start_offset) < it.epoch && is_stored(it.start_offset))?;
@@ -104,9 +123,9 @@ impl Recovery<'_> {
         let (epoch, offset) = (header.partition_leader_epoch.get(), header.base_offset.get());
         if let Some(next) = next {
             return epoch <= next.partition_leader_epoch.get()
-                || self.read_epochs().and_then(|it| it.epoch_for_offset(offset)) == Some(epoch);
+                || self.epoch_file().and_then(|it| it.epoch_for_offset(offset)) == Some(epoch);
         }
-        match self.read_epochs().and_then(|it| it.latest()) {
+        match self.epoch_file().and_then(EpochCache::latest) {
             Some(latest) if epoch <= latest.epoch => true,
             Some(_) if !self.prior.has_failed_sync => false,
             _ => {

@@ -29,6 +29,7 @@ mod resume;
 mod segments;
 mod transactions;
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -101,6 +102,7 @@ struct Recovery<'a> {
     files: BTreeMap<(i64, String), u64>,
     epochs: EpochCache,
     epochs_changed: bool,
+    epoch_file: OnceCell<Option<EpochCache>>,
     producers: ProducerState,
     /// The offset up to which `producers` is valid, or `None` if it must be rebuilt.
     producers_end: Option<i64>,
@@ -194,6 +196,7 @@ fn attempt(
         files: BTreeMap::new(),
         epochs: EpochCache::default(),
         epochs_changed: false,
+        epoch_file: OnceCell::new(),
         producers: ProducerState::default(),
         producers_end: None,
         producers_invalid_from: None,
