@@ -127,14 +127,20 @@ impl CheckpointWriter {
             earlier.recovery_point,
         ];
         let PartitionCheckpoint { partition, topic_id, segments, epochs, producers, .. } = earlier;
+        let mut with_aborts = segments.iter().filter(|it| 0 < it.txn_index.on_disk_count());
+        let safeguards = Safeguards {
+            has_abort_checksums: with_aborts.all(|it| it.txn_index.has_listed_checksum()),
+            holes: earlier.holes.clone(),
+            cleaned_up_to: earlier.cleaned_up_to,
+        };
         put_partition(
             &mut self.out,
-            partition,
-            *topic_id,
+            (partition, *topic_id),
             offsets,
-            (segments, None, None),
+            segments,
             epochs,
             producers.as_ref(),
+            safeguards,
         );
         self.count += 1;
     }
@@ -157,30 +163,42 @@ fn put_log(
     producers: &ProducerState,
 ) {
     let offsets = [log.deleted_below(), log.log_end_offset(), log.committed_below(), log.recovery_point()];
-    let shared = &log.dir.shared;
-    let cleaned =
-        log.cleaned_up_to().map(Offset::get).or_else(|| log.config().cleanup_policy.compact.then_some(0));
-    let cleaned = cleaned.filter(|_| shared.format.includes(LogFormat::Confirmation));
-    put_partition(
-        out,
-        &log.partition,
-        log.topic_id(),
-        offsets.map(Offset::get),
-        (segments, shared.format.includes(LogFormat::Guarantee).then(|| log.holes()), cleaned),
-        epochs,
-        Some(producers),
-    );
+    let (id, safeguards) = ((&log.partition, log.topic_id()), Safeguards::of(log));
+    put_partition(out, id, offsets.map(Offset::get), segments, epochs, Some(producers), safeguards);
 }
 
-/// Without `holes` and `cleaned`, it writes only what 0.6.0 can read.
+/// What lets recovery check the files that have no checksum. Without any of it, 0.6.0 can read the checkpoint.
+#[derive(Default)]
+struct Safeguards {
+    has_abort_checksums: bool,
+    holes: Vec<i64>,
+    cleaned_up_to: Option<i64>,
+}
+
+impl Safeguards {
+    fn of(log: &Log) -> Self {
+        let format = &log.dir.shared.format;
+        if !format.includes(LogFormat::Guarantee) {
+            return Self::default();
+        }
+        let cleaned_up_to =
+            log.cleaned_up_to().map(Offset::get).or_else(|| log.config().cleanup_policy.compact.then_some(0));
+        Self {
+            has_abort_checksums: true,
+            holes: log.holes(),
+            cleaned_up_to: cleaned_up_to.filter(|_| format.includes(LogFormat::Confirmation)),
+        }
+    }
+}
+
 fn put_partition(
     out: &mut Vec<u8>,
-    partition: &TopicPartition,
-    topic_id: TopicId,
+    (partition, topic_id): (&TopicPartition, TopicId),
     offsets: [i64; 4],
-    (segments, holes, cleaned): (&[Segment], Option<Vec<i64>>, Option<i64>),
+    segments: &[Segment],
     epochs: &EpochCache,
     producers: Option<&ProducerState>,
+    Safeguards { has_abort_checksums, holes, cleaned_up_to }: Safeguards,
 ) {
     put_str(out, &partition.topic);
     put_i32(out, partition.partition.get());
@@ -205,10 +223,9 @@ fn put_partition(
     let has_ended = producers.is_some_and(|producers| !producers.ended().is_empty());
     let has_aborts = segments.iter().any(|segment| segment.txn_index.on_disk_count() > 0);
     let transactions = if has_ended || has_aborts { WITH_TRANSACTIONS } else { 0 };
-    let checksums = if has_aborts && holes.is_some() { WITH_ABORT_CHECKSUMS } else { 0 };
-    let holes = holes.filter(|holes| !holes.is_empty());
-    let flags = transactions | checksums | if holes.is_some() { WITH_HOLES } else { 0 };
-    let flags = flags | if cleaned.is_some() { WITH_CLEANED } else { 0 };
+    let checksums = if has_aborts && has_abort_checksums { WITH_ABORT_CHECKSUMS } else { 0 };
+    let flags = transactions | checksums | if holes.is_empty() { 0 } else { WITH_HOLES };
+    let flags = flags | if cleaned_up_to.is_some() { WITH_CLEANED } else { 0 };
     out.push(flags | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
     if let Some(producers) = producers {
         producers.encode(out);
@@ -222,14 +239,14 @@ fn put_partition(
             }
         }
     }
-    if let Some(holes) = holes {
+    if !holes.is_empty() {
         put_len(out, holes.len());
         for hole in holes {
             put_i64(out, hole);
         }
     }
-    if let Some(cleaned) = cleaned {
-        put_i64(out, cleaned);
+    if let Some(offset) = cleaned_up_to {
+        put_i64(out, offset);
     }
 }
 

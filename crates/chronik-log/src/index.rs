@@ -206,9 +206,11 @@ impl<E: IndexEntry> Index<E> {
         &self.blocks
     }
 
-    /// One checksum of all blocks.
+    /// One checksum of all blocks, or the one that a checkpoint lists.
     pub(crate) fn checksum(&self) -> u32 {
-        self.blocks.iter().fold(0, |crc, block| chronik_types::crc32c_append(crc, &block.crc.to_be_bytes()))
+        let crcs = self.blocks.iter().map(|block| block.crc.to_be_bytes());
+        self.listed_checksum
+            .unwrap_or_else(|| crcs.fold(0, |crc, next| chronik_types::crc32c_append(crc, &next)))
     }
 
     pub(crate) fn has_listed_checksum(&self) -> bool {

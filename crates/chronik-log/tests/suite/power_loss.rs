@@ -265,6 +265,24 @@ fn the_checkpoint_corrects_a_flipped_cleaner_offset() {
 }
 
 #[test]
+fn hole_outlasts_a_failed_recovery_and_the_deletion_of_its_file() {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 40);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let hole = bases(&node.disk)[1];
+    node.disk.remove_file(&segment(hole, "log")).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    node.manager.shutdown(now_at(0)).unwrap();
+    node.disk.remove_file(&partition_dir().join("hole")).unwrap();
+    node.disk.remove_file(&segment(0, "index")).unwrap();
+    node.disk.inject(FaultRule::once(Operation::Open, ".log", Fault::Io));
+    let node = node.restart(Crash::Process, "boot-1");
+    assert!(node.manager.is_failed(&partition()));
+    node.manager.shutdown(now_at(0)).unwrap();
+    assert_eq!(node.restart(Crash::Process, "boot-1").log().hole(), Some(Offset(hole)));
+}
+
+#[test]
 fn a_last_gap_of_an_earlier_format_is_fetched_again_but_is_no_loss() {
     let config = LogConfig { has_gaps: true, ..LogConfig::default() };
     let options = ManagerOptions { format: LogFormat::KeptEnd, ..options("boot-1") };
