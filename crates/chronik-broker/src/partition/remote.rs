@@ -8,9 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use bytes::Bytes;
 use chronik_coordinator::Producer;
-use chronik_log::{
-    AppendError, AppendOrigin, LogError, ProducerSummary, ReadRequest, RemoteBounds, TransactionNumber,
-};
+use chronik_log::{AppendError, AppendOrigin, LogError, ProducerSummary, RemoteBounds, TransactionNumber};
 use chronik_metadata::{MetadataImage, PartitionKey, RemoteContents, RemoteHead};
 use chronik_protocol::records::{BatchHeader, BatchIter, BuildError, ControlType, EndTxnMarker};
 use chronik_replication::Phase;
@@ -97,17 +95,8 @@ impl Partition {
             return end <= self.log.log_end_offset();
         };
         // A replica never learns of an epoch whose records were all compacted away before it copied them.
-        let is_compacted_away = || {
-            let last = Offset(end.get() - 1);
-            let upper_bound_offset = self.log.log_end_offset();
-            let read = ReadRequest {
-                start_offset: last,
-                max_bytes: 1,
-                at_least_one_batch: true,
-                upper_bound_offset,
-            };
-            self.log.hole().is_none() && self.log.read(read).is_ok_and(|read| last < read.first_offset)
-        };
+        let is_compacted_away =
+            || self.log.hole().is_none() && self.log.has_no_batch_in(Offset(end.get() - 1)..end);
         end <= self.log.log_end_offset()
             && (self.log.epoch_before(end) == Some(contents.last_epoch()) || is_compacted_away())
     }
