@@ -495,6 +495,8 @@ fn a_log_with_a_missing_start_also_reports_later_holes() {
         let log = node.log();
         log.clear_holes_before_start().unwrap();
         assert_eq!((log.hole(), log.hole_within()), (Some(second), Some(second)), "{what}");
+        // The checkpoint has a copy of the holes.
+        node.manager.maintain(now_at(30_000));
         drop(log);
         let node = node.restart(Crash::Process, "boot-3");
         let log = node.log();

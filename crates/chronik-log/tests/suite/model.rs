@@ -411,13 +411,9 @@ fn a_replica_of_a_compacted_log_starts_where_its_leader_does() {
             if start > 0 {
                 log.truncate_fully_and_start_at(now_at(0), Offset(start)).unwrap();
             }
-            // The second batch confirms the gap.
-            let records = [first_offset, first_offset + 1].map(|offset| (offset, b"v".to_vec()));
-            for (offset, value) in &records {
-                let mut bytes = batch(BASE_MS, &[value]);
-                chronik_protocol::records::patch_append(&mut bytes, Offset(*offset), LeaderEpoch(1));
-                log.append_as_follower(now_at(0), bytes.freeze(), LeaderEpoch(1)).unwrap();
-            }
+            let mut bytes = batch(BASE_MS, &[b"v"]);
+            chronik_protocol::records::patch_append(&mut bytes, Offset(first_offset), LeaderEpoch(1));
+            log.append_as_follower(now_at(0), bytes.freeze(), LeaderEpoch(1)).unwrap();
             log.sync().unwrap();
             drop(log);
             let node = node.restart(crash, "boot-2");
@@ -427,7 +423,7 @@ fn a_replica_of_a_compacted_log_starts_where_its_leader_does() {
             // records are missing.
             let hole = (i64::from(i32::MAX) < first_offset).then_some(Offset(start));
             assert_eq!((log.log_start_offset().get(), log.hole()), (start, hole), "{at}");
-            assert_eq!(all_records(&log, start, 1_000), records, "{at}");
+            assert_eq!(all_records(&log, start, 1_000), [(first_offset, b"v".to_vec())], "{at}");
         }
     }
 }

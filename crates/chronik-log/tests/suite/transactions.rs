@@ -100,10 +100,13 @@ impl Model {
         (aborted, all)
     }
 
+    fn starting_at(&self, start: i64) -> Self {
+        Self { log: self.log.range(start..).map(|(offset, what)| (*offset, *what)).collect() }
+    }
+
     /// The last stable offset, considering only the records from `start` on.
     fn last_stable_offset(&self, start: i64, high_watermark: i64) -> i64 {
-        let model = Self { log: self.log.range(start..).map(|(offset, what)| (*offset, *what)).collect() };
-        let all = model.transactions().1;
+        let all = self.starting_at(start).transactions().1;
         let unstable = all.iter().find(|(_, marker)| marker.is_none_or(|marker| high_watermark <= marker));
         unstable.map_or(high_watermark, |(first, _)| *first).min(high_watermark)
     }
@@ -119,7 +122,6 @@ impl Model {
             "{at}: the last stable offset is {found}, expected one of {expected:?} at high watermark \
              {high_watermark}"
         );
-        let aborted = self.transactions().0;
         let from_start = |found: AbortedTransaction| AbortedTransaction {
             first_offset: found.first_offset.max(Offset(start)),
             last_stable_offset: found.last_stable_offset.max(Offset(start)),
@@ -131,9 +133,20 @@ impl Model {
             let overlaps = |abort: &&AbortedTransaction| {
                 from < to && from <= abort.marker_offset.get() && abort.first_offset.get() < to
             };
-            let expected: Vec<_> = aborted.iter().filter(overlaps).copied().map(from_start).collect();
+            let expected = |first| -> Vec<_> {
+                self.starting_at(first)
+                    .transactions()
+                    .0
+                    .iter()
+                    .filter(overlaps)
+                    .copied()
+                    .map(from_start)
+                    .collect()
+            };
             let found: Vec<_> = found.into_iter().map(from_start).collect();
-            assert_eq!(found, expected, "{at}: aborted transactions from {from} to {to}");
+            // Likewise, an index that was rebuilt without a snapshot knows nothing of the deleted segments.
+            let is_right = (0..=start).any(|first| found == expected(first));
+            assert!(is_right, "{at}: {found:?} are aborted from {from} to {to}, not {:?}", expected(0));
         }
     }
 }
