@@ -685,15 +685,16 @@ impl<'a> Appending<'a> {
         }
     }
 
-    /// Tells recovery that the gaps of this group are no corruption. A log that syncs each batch syncs this too.
-    fn journal_end(&self) -> Result<(), LogError> {
+    /// Tells recovery that the gaps of this group are no corruption. The log's next sync covers this too.
+    fn journal_end(&mut self) -> Result<(), LogError> {
         let dir = &self.log.dir;
         if !dir.shared.format.includes(LogFormat::Confirmation) {
             return Ok(());
         }
         dir.require_journal_space()?;
-        self.log.write_journal_entry(JournalEntryKind::Append, self.next_offset)?;
-        if self.config.flush_messages == Some(1) { dir.sync_journal_now() } else { Ok(()) }
+        let generation = self.log.write_journal_entry(JournalEntryKind::Append, self.next_offset)?;
+        self.writer.unsynced_journal = Some(generation);
+        Ok(())
     }
 
     fn write(&mut self, group: &Group) -> Result<(), LogError> {

@@ -27,7 +27,7 @@ use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 use crate::stats::add;
 use crate::txn_index::AbortedTransaction;
-use crate::{LogError, names};
+use crate::{LogError, journal, names};
 pub(crate) use background::BackgroundSyncs;
 pub(crate) use executor::SyncStep;
 pub use executor::{SyncClass, SyncExecutor, SyncJob};
@@ -188,7 +188,9 @@ impl Log {
         }
         writer.unsynced_record_count = 0;
         writer.unsynced_since = None;
-        let dir = std::mem::take(&mut writer.dir_unsynced);
+        let journal = writer.unsynced_journal.take();
+        files.extend(journal.map(|generation| (journal::path(&self.dir.path, generation), None)));
+        let dir = std::mem::take(&mut writer.dir_unsynced) || journal.is_some();
         SyncPlan { segments, files, dir, end_offset: self.log_end_offset() }
     }
 

@@ -10,7 +10,7 @@
 //! The file name contains the checkpoint generation. Most entries are not synced: they protect against a process crash,
 //! which the page cache survives, and are not trusted after a reboot. Entries for truncation and compaction are synced,
 //! because they invalidate data that was synced earlier. A new log start offset is synced before segments are deleted,
-//! because their absence would otherwise look like data loss.
+//! because their absence would otherwise look like data loss. The end of an append with a gap is synced with its batches.
 //!
 //! Each entry has the topic id. A power loss may drop a deletion entry and keep earlier ones, which must not be applied
 //! to the next topic with the same name.
@@ -18,6 +18,7 @@
 //! Entry layout: kind (1 byte), offset (8 bytes), topic id (16 bytes), length (2 bytes) and name of the partition
 //! directory, and a CRC-32C of all that.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -90,6 +91,29 @@ pub(crate) struct JournalEntry {
     pub(crate) topic_id: TopicId,
     /// The name of the partition's directory.
     pub(crate) partition: String,
+}
+
+impl JournalEntry {
+    /// The offset from which the change drops records, if it is a truncation.
+    pub(crate) fn truncation_offset(&self) -> Option<i64> {
+        match self.kind {
+            JournalEntryKind::Truncate => Some(self.offset),
+            JournalEntryKind::TruncateFully => Some(i64::MIN),
+            JournalEntryKind::Append
+            | JournalEntryKind::LogStart
+            | JournalEntryKind::Delete
+            | JournalEntryKind::Clean
+            | JournalEntryKind::Cleaned
+            | JournalEntryKind::KeptEnd => None,
+        }
+    }
+
+    /// The entry's offset, limited to `cut`, the lowest truncation after it. Lowers `cut` for the entries before it.
+    pub(crate) fn surviving_offset(&self, cut: &mut i64) -> i64 {
+        let offset = self.offset.min(*cut);
+        *cut = self.truncation_offset().map_or(*cut, |offset| offset.min(*cut));
+        offset
+    }
 }
 
 /// The journal that is currently being written.
@@ -239,9 +263,12 @@ pub(crate) fn read_after(contents: &[u8], covered_bytes: u64) -> ([Vec<JournalEn
     let at = usize::try_from(covered_bytes).unwrap_or(usize::MAX).min(contents.len());
     let (covered, rest) = contents.split_at(at);
     let (later, is_complete) = read(rest);
-    let appends =
-        read(covered).0.into_iter().map(|entry| JournalEntry { kind: JournalEntryKind::Append, ..entry });
-    ([appends.collect(), later], is_complete)
+    let (mut appends, mut cuts) = (read(covered).0, BTreeMap::new());
+    for entry in appends.iter_mut().rev() {
+        entry.offset = entry.surviving_offset(cuts.entry(entry.partition.clone()).or_insert(i64::MAX));
+        entry.kind = JournalEntryKind::Append;
+    }
+    ([appends, later], is_complete)
 }
 
 fn read_entry(bytes: &[u8]) -> Option<(JournalEntry, &[u8])> {

@@ -135,6 +135,8 @@ pub(crate) struct Writer {
     pub(crate) resume_point: Option<ResumePoint>,
     /// The generation of the last journal in which this log has an entry.
     pub(crate) journal_generation: Option<u64>,
+    /// The generation of the journal that confirms the last gap, until a sync covers that entry.
+    pub(crate) unsynced_journal: Option<u64>,
     pub(crate) checkpointed: Checkpointed,
     /// The appended bytes that do not count toward the next checkpoint yet.
     pub(crate) uncounted_bytes: u64,

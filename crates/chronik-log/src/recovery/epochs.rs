@@ -11,7 +11,6 @@ use chronik_disk::{DirEntry, OpenMode};
 
 use super::{Offsets, Recovery};
 use crate::epoch_cache::{EpochCache, EpochEntry};
-use crate::journal::JournalEntryKind;
 use crate::scan::{BatchWalker, ScanError};
 use crate::segment::Segment;
 use crate::{LogError, names};
@@ -74,9 +73,11 @@ impl Recovery<'_> {
         })
     }
 
-    /// Whether the file has the epoch of a batch that a crash has kept from the log. A later start would take that for corruption.
-    pub(super) fn epoch_file_is_ahead(&self, log_end: i64) -> bool {
-        (self.has_journal_entry(JournalEntryKind::Append) || self.prior.rebooted && !self.prior.clean)
+    /// Whether the file has an epoch without records. Once an earlier epoch fills its offset, that would look like corruption.
+    pub(super) fn epoch_file_is_ahead(&self, entries: &[DirEntry], log_end: i64) -> bool {
+        // The size usually saves the read.
+        let file = entries.iter().find(|entry| entry.name == names::LEADER_EPOCH_CHECKPOINT);
+        file.is_some_and(|it| it.len_bytes != self.epochs.to_file().len() as u64)
             && self.epoch_file().and_then(EpochCache::latest).is_some_and(|it| log_end <= it.start_offset)
     }
 

@@ -93,12 +93,18 @@ impl Recovery<'_> {
             || self.prior.journal_entries.iter().any(|it| base_offset < it.offset)
     }
 
-    /// Whether the checkpoint or the journal ends the segment at `end`. Any kind of entry counts, because a truncation
-    /// sets the end too.
+    /// Whether the checkpoint or the journal ends the segment at `end`, and no truncation has dropped that end since.
+    /// Any kind of entry counts, because a truncation sets the end too.
     fn is_known_end(&self, segment: &Segment, end: i64) -> bool {
-        self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
-            || self.prior.checkpoint.as_ref().is_some_and(|it| it.log_end_offset == end)
-            || self.prior.journal_entries.iter().any(|it| it.offset == end)
+        let mut cut = i64::MAX;
+        let is_checkpointed = self.known_segment(segment.base_offset).is_some_and(|it| it.next_offset == end)
+            || self
+                .prior
+                .checkpoint
+                .as_ref()
+                .is_some_and(|it| [it.log_end_offset, it.recovery_point].contains(&end));
+        self.prior.journal_entries.iter().rev().any(|it| it.surviving_offset(&mut cut) == end)
+            || is_checkpointed && end <= cut
     }
 
     /// The first scanned offset at which the leader epoch file begins a later epoch than the batch has. One of them is corrupt.

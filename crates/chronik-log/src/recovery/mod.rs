@@ -305,9 +305,9 @@ impl Recovery<'_> {
         let confirmed = self.prior.checkpoint.as_ref().and_then(|it| it.cleaned_up_to).unwrap_or(i64::MAX);
         let cleaned_up_to = self.cleaned_up_to().map(|offset| offset.min(confirmed));
         self.epochs_changed |= self.prior.has_failed_sync && !self.epochs.entries().is_empty();
-        self.epochs_changed |= self.was_truncated() || self.epoch_file_is_ahead(offsets.log_end);
         self.epochs_changed |= self.epochs.truncate_from_end(offsets.log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(offsets.log_start);
+        self.epochs_changed |= self.was_truncated() || self.epoch_file_is_ahead(entries, offsets.log_end);
         let mut epochs_unwritten = false;
         if self.epochs_changed {
             let path = self.path.join(names::LEADER_EPOCH_CHECKPOINT);
@@ -584,19 +584,7 @@ impl Recovery<'_> {
     /// The lowest offset to which the log was truncated since the checkpoint. The data below it still matches the
     /// checkpoint.
     fn truncation_offset(&self) -> Option<i64> {
-        let journal_entries = self.prior.journal_entries.iter();
-        journal_entries
-            .filter_map(|entry| match entry.kind {
-                JournalEntryKind::Truncate => Some(entry.offset),
-                JournalEntryKind::TruncateFully => Some(i64::MIN),
-                JournalEntryKind::Append
-                | JournalEntryKind::LogStart
-                | JournalEntryKind::Delete
-                | JournalEntryKind::Clean
-                | JournalEntryKind::Cleaned
-                | JournalEntryKind::KeptEnd => None,
-            })
-            .min()
+        self.prior.journal_entries.iter().filter_map(JournalEntry::truncation_offset).min()
     }
 
     /// Applies the journal to `start`, the log start offset at the checkpoint.

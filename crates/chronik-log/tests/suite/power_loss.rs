@@ -211,6 +211,45 @@ fn a_flipped_last_base_offset_is_not_taken_for_compaction() {
 }
 
 #[test]
+fn an_end_from_before_a_truncation_does_not_confirm_a_flipped_base_offset() {
+    let outcomes = [false, true].map(|is_checkpointed| {
+        let node = Node::new(LogConfig::default());
+        append_values(&node.log(), 10);
+        node.manager.shutdown(now_at(0)).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        if is_checkpointed {
+            append_values(&node.log(), 11);
+            node.manager.maintain(now_at(10_000));
+            node.log().truncate_to(now_at(0), Offset(10)).unwrap();
+        }
+        node.log().truncate_to(now_at(0), Offset(8)).unwrap();
+        if is_checkpointed {
+            node.manager.maintain(now_at(20_000));
+        }
+        let position = node.log().size_bytes();
+        append_values(&node.log(), 9);
+        node.disk.corrupt(&segment(0, "log"), position + 7, 1).unwrap();
+        let node = node.restart(Crash::Process, "boot-1");
+        (node.log().log_end_offset(), node.manager.has_lost_records())
+    });
+    assert_eq!(outcomes, [(Offset(8), true); 2]);
+}
+
+#[test]
+fn an_epoch_without_records_does_not_make_later_batches_seem_flipped() {
+    let node = Node::new(LogConfig::default());
+    append_in(&node.log(), 4, idempotent(1, 0, 0, &[b"v"])).unwrap();
+    node.log().begin_epoch(LeaderEpoch(5)).unwrap();
+    // A duplicate writes the epoch to the file, but no record.
+    append_in(&node.log(), 5, idempotent(1, 0, 0, &[b"v"])).unwrap();
+    node.manager.shutdown(now_at(0)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    node.log().append_as_follower(now_at(0), copied(batch(BASE_MS, &[b"v"]), 1, 4), LeaderEpoch(6)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    assert_eq!((node.log().hole(), node.manager.has_lost_records()), (None, false));
+}
+
+#[test]
 fn a_flipped_epoch_does_not_extend_the_epoch_before_it() {
     for (mask, hole) in [(0, None), (1, Some(Offset(1)))] {
         let node = Node::new(LogConfig::default());
@@ -235,7 +274,7 @@ fn a_flipped_epoch_does_not_extend_the_epoch_before_it() {
 #[test]
 fn a_replicated_gap_survives_a_crash_whatever_the_cleanup_policy() {
     for (crash, boot) in [(Crash::Process, "boot-1"), (Crash::PowerLoss { seed: 1 }, "boot-2")] {
-        let node = Node::new(LogConfig { flush_messages: Some(1), ..LogConfig::default() });
+        let node = Node::new(LogConfig::default());
         for offset in [0, 5, 6, 9] {
             let records = copied(batch(BASE_MS, &[b"v"]), offset, 0);
             node.log().append_as_follower(now_at(0), records, LeaderEpoch(0)).unwrap();
