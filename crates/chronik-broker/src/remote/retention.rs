@@ -20,6 +20,8 @@ pub(super) enum StartChange {
     Propose(Box<Command>),
     /// Only the manifest shows which objects have expired, or how large the others are.
     ReadManifest,
+    /// The backup has ended, but too few replicas are known to have its records, as after a restore.
+    AwaitReplication,
 }
 
 /// Applies retention limits to the oldest parts of a partition in turn.
@@ -92,6 +94,9 @@ pub(super) fn plan_start(
     {
         return propose(local_start);
     } else if is_claimed && head.contents.is_some() && !settings.keeps_objects() {
+        if partition.high_watermark().get() < head.end_offset() {
+            return Some(StartChange::AwaitReplication);
+        }
         return Some(StartChange::Propose(Box::new(abandon(image, partition, epoch, head))));
     } else if !is_retention_due {
         return None;

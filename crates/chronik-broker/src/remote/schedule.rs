@@ -405,6 +405,7 @@ impl Visit<'_> {
             Some(StartChange::ReadManifest) if self.may_start(Work::Retention) => {
                 self.start(Work::Retention, |remote, partition| remote.expire_objects(partition, epoch));
             }
+            Some(StartChange::AwaitReplication) => self.revisit_after(RETRY_MS.0),
             Some(StartChange::ReadManifest) | None => {}
         }
     }

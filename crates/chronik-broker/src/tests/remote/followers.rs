@@ -12,7 +12,7 @@ use crate::clock::Clock as _;
 use crate::partition::{Applied, LeaderResponse, marker_batch};
 use crate::tests::dropped_records::{on_disk, recover_with, reported};
 use crate::tests::followers::{apply_response, as_stored, batch, diverging, empty_response};
-use crate::tests::leadership::{TOPIC, apply, create_shared, elect_leader};
+use crate::tests::leadership::{TOPIC, apply, create_shared, elect_leader, replica_fetch};
 use crate::tests::set_aside::{records, respond, settled};
 
 /// A follower with five committed records, none of which is in its bucket.
@@ -194,4 +194,26 @@ fn follower_does_not_take_adopted_records_for_lost_after_their_compaction() {
     assert_eq!(respond(fixture, diverging(0, 5, (1, 3))), 0);
     respond(fixture, LeaderResponse { records: records(2..3), ..empty_response(0, 0, 3) });
     assert_eq!(settled(fixture), [3, 4]);
+}
+
+/// After a restore, only the leader has the uploaded records until its followers have copied them.
+#[test]
+fn end_of_a_backup_waits_until_the_uploaded_records_are_committed() {
+    let setup = follower();
+    let (fixture, topic) = (&setup.fixture, ConfigResource::Topic("shared".into()));
+    set_head(&setup, 0, false);
+    let records = as_stored(batch("value"), 5, 1);
+    apply_response(fixture, LeaderResponse { records, ..empty_response(1, 5, 5) });
+    commit_upload(&setup, 6);
+    apply(fixture, vec![SetConfig::new(&topic, "remote.backup.enable", Some("false".to_owned())).into()]);
+    elect_leader(fixture, 1);
+    let partition = fixture.partition("shared", 0);
+    let has_objects = || fixture.image().remote_head(partition.key()).unwrap().contents.is_some();
+    setup.pass(1_000);
+    assert_eq!((partition.high_watermark(), has_objects()), (Offset(5), true));
+    for node in [2, 3] {
+        replica_fetch(fixture, node, 6, 0);
+    }
+    setup.pass(1_000);
+    assert_eq!((partition.high_watermark(), has_objects()), (Offset(6), false));
 }
