@@ -7,7 +7,7 @@
 //! | `PreparingRebalance` | the same, with no member left | Empty, generation + 1; the group's metadata is written |
 //! | `CompletingRebalance` | the leader's assignment is committed | Stable; parked `SyncGroup`s complete |
 //! | `CompletingRebalance` | a member joins, leaves, fails or does not sync in time; the assignment cannot be written | `PreparingRebalance`; parked `SyncGroup`s get `REBALANCE_IN_PROGRESS` |
-//! | Stable | a member joins, leaves, fails or does not sync in time; the leader rejoins; a member changes its metadata; a new partition is unassigned | `PreparingRebalance` |
+//! | Stable | a member joins, leaves, fails or does not sync in time; the leader rejoins; a member changes its metadata; a new or dropped partition is unassigned | `PreparingRebalance` |
 //! | Stable | a static member rejoins with a new id, and needs no other protocol or assignment | Stable; the metadata is written |
 //! | (none) | replay of metadata with members, or without | Stable, or Empty |
 //! | any | the shard is unloaded | (removed); parked requests get `NOT_COORDINATOR` |

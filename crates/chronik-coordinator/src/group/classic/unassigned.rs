@@ -4,9 +4,11 @@
 //! that restarts does not know what has changed meanwhile.
 //!
 //! An assignor may leave partitions unassigned on purpose. So the group remembers the partitions that it has *offered* to its
-//! leader, and rebalances for each other one at most twice. That is not stored: a new coordinator offers them again.
+//! leader, and rebalances for each other one at most twice. That is not stored: a new coordinator offers them again. A leader may
+//! also drop a partition because an isolated broker has not heard of it, so one that has lost its owner gets another rebalance.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use chronik_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
@@ -23,6 +25,9 @@ use crate::group::rebalance::Trigger;
 /// How much later than a member the coordinator may learn of a partition.
 const RECENT_JOIN_MS: u64 = 10_000;
 
+/// How long a partition may lack the owner that it had. By then, an isolated broker is fenced, and a cooperative rebalance complete.
+const DROPPED_GRACE_MS: u64 = 10_000;
+
 /// The id and partition count of a subscribed topic, as far as it was offered to the leader.
 pub(super) type Offered = Option<(TopicId, i32)>;
 
@@ -37,6 +42,10 @@ pub(super) struct TopicWatch {
     joined_at: Option<MonotonicMs>,
     /// The subscribed topics at the last rebalance that was no offer.
     tried: Vec<Offered>,
+    /// Whether a generation has assigned all partitions since the last rebalance for a dropped one.
+    was_complete: bool,
+    /// The time of that rebalance.
+    dropped_deadline: Option<MonotonicMs>,
 }
 
 impl Group {
@@ -51,14 +60,18 @@ impl Group {
             let first = || catalog.topic(name).filter(|_| watched.contains(name));
             *offered = before.get(name).copied().unwrap_or_else(first);
         }
-        self.topic_watch =
-            TopicWatch { tried: std::mem::take(&mut self.topic_watch.tried), ..TopicWatch::default() };
+        let TopicWatch { tried, was_complete, .. } = std::mem::take(&mut self.topic_watch);
+        self.topic_watch = TopicWatch { tried, was_complete, ..TopicWatch::default() };
     }
 
-    /// Starts a rebalance if a new partition has stayed unassigned. Call this for each heartbeat in the Stable state.
+    /// Starts a rebalance if a new or dropped partition has stayed unassigned. Call this for each heartbeat in the Stable state.
     pub(crate) fn watch_topics(&mut self, env: &mut Env<'_>) {
         let (catalog, now) = (&env.config.catalog, env.now.monotonic);
         let joined_at = *self.topic_watch.joined_at.get_or_insert(now);
+        if let Some(trigger) = self.dropped_partition_trigger(catalog, now) {
+            self.prepare_rebalance(env, &trigger);
+            return;
+        }
         if self.topic_watch.deadline.take_if(|deadline| *deadline <= now).is_some() {
             if let Some(trigger) = self.offer_partitions(catalog) {
                 self.prepare_rebalance(env, &trigger);
@@ -129,12 +142,36 @@ impl Group {
 
     /// The reason to rebalance if a partition that was not offered is unassigned.
     fn new_partition_trigger(&self, catalog: &SharedCatalog) -> Option<Trigger> {
-        let new = self.subscribed_topics.iter().flatten().filter_map(|(name, offered)| {
+        self.unassigned_trigger(catalog, |offered_count, count| offered_count..count)
+    }
+
+    /// The reason to rebalance if an offered partition has stayed unassigned, although an earlier generation has assigned all.
+    fn dropped_partition_trigger(&mut self, catalog: &SharedCatalog, now: MonotonicMs) -> Option<Trigger> {
+        let is_new_generation = self.topic_watch.version.is_none();
+        if is_new_generation && self.unassigned_trigger(catalog, |_, count| 0..count).is_none() {
+            self.topic_watch.was_complete = true;
+        } else if is_new_generation && self.topic_watch.was_complete {
+            self.topic_watch.dropped_deadline = Some(now.plus_ms(DROPPED_GRACE_MS));
+        }
+        self.topic_watch.dropped_deadline.take_if(|deadline| *deadline <= now)?;
+        let trigger = self.unassigned_trigger(catalog, |offered_count, _| 0..offered_count)?;
+        self.topic_watch.was_complete = false;
+        Some(trigger)
+    }
+
+    /// The reason to rebalance if a partition is unassigned. `select` gets a topic's offered and current partition counts.
+    fn unassigned_trigger(
+        &self,
+        catalog: &SharedCatalog,
+        select: fn(i32, i32) -> Range<i32>,
+    ) -> Option<Trigger> {
+        let selected = self.subscribed_topics.iter().flatten().filter_map(|(name, offered)| {
             let (id, count) = catalog.topic(name)?;
-            let first = offered.filter(|(offered_id, _)| *offered_id == id).map_or(0, |(_, count)| count);
-            Some((first..count).map(|index| (name.as_str(), index)))
+            let offered_count =
+                offered.filter(|(offered_id, _)| *offered_id == id).map_or(0, |(_, count)| count);
+            Some(select(offered_count, count).map(|index| (name.as_str(), index)))
         });
-        let (topic, index) = self.find_unassigned(new.flatten())?;
+        let (topic, index) = self.find_unassigned(selected.flatten())?;
         Some(Trigger::new(RebalanceCause::Other, format!("no member is assigned {topic}-{index}")))
     }
 

@@ -259,6 +259,33 @@ fn partition_that_the_assignor_leaves_out_is_offered_once_by_each_coordinator() 
     assert_quiet(&mut pair);
 }
 
+/// The leader has asked an isolated broker, which has not heard of the other partitions.
+#[test]
+fn partition_that_loses_its_owner_gets_one_rebalance() {
+    let mut pair = Pair::new("consumer", ALL);
+    for generation_count in [1, 2] {
+        assert!(!pair.rebalances_after(GRACE_MS));
+        for _ in 0..generation_count {
+            pair.rebalance(&[0]);
+            assert!(!pair.rebalances_after(9_999));
+        }
+        assert!(pair.rebalances_after(1));
+        pair.rebalance(&[0]);
+        assert!(!pair.rebalances_after(GRACE_MS));
+        pair.rebalance(ALL);
+    }
+}
+
+#[test]
+fn cooperative_rebalance_that_withholds_a_partition_causes_no_other() {
+    let mut pair = Pair::new("consumer", ALL);
+    for assigned in [&[0], ALL] {
+        assert!(!pair.rebalances_after(3_000));
+        pair.rebalance(assigned);
+    }
+    assert!(!pair.rebalances_after(GRACE_MS));
+}
+
 #[test]
 fn metadata_of_other_protocol_types_is_opaque() {
     let mut pair = Pair::new("connect", ALL);
