@@ -97,6 +97,14 @@ impl Checkers {
         })
     }
 
+    /// Whether such a gap follows this offset.
+    pub(super) fn precedes_gap(&self, key: PartitionKey, offset: i64) -> bool {
+        let name = self.names.get(&key.topic);
+        self.excess.gaps.iter().any(|(topic, partition, start, _)| {
+            (Some(topic), *partition) == (name, key.partition) && offset < *start
+        })
+    }
+
     /// Whether a partition of this topic has had a leader that may have lacked records.
     pub(in crate::cluster) fn has_recovered(&self, topic: &str) -> bool {
         self.partitions.iter().any(|((id, _, _), state)| {

@@ -15,6 +15,21 @@ use crate::cluster::remote::UNDELETED_TOPIC;
 use crate::cluster::remote::contents::{Record, records_of};
 
 impl Checkers {
+    /// Whether a record is the uploaded one. Beyond the budget, a compacted log can lose its marker in a gap, which the bucket
+    /// does not fill (ADR 61).
+    pub(super) fn is_as_uploaded(
+        &self,
+        key: PartitionKey,
+        offset: i64,
+        uploaded: &Record,
+        record: &Record,
+    ) -> bool {
+        uploaded == record
+            || Record { is_aborted: record.is_aborted, ..uploaded.clone() } == *record
+                && self.is_compacted
+                && self.precedes_gap(key, offset)
+    }
+
     /// Checks a record that a leader with this image has served. Only `read_committed` shows whether it is aborted.
     pub(in crate::cluster) fn served(
         &mut self,
@@ -27,7 +42,7 @@ impl Checkers {
         let uploaded = self.remote.uploads.get(&key).and_then(|uploads| uploads.records.get(offset));
         let Some(uploaded) = uploaded.filter(|_| is_final) else { return };
         let expected = Record { is_aborted: uploaded.is_aborted && is_read_committed, ..uploaded.clone() };
-        if expected != *record {
+        if !self.is_as_uploaded(key, *offset, &expected, record) {
             let rule = if expected.value == record.value { Rule::RemoteReads } else { Rule::FinalOffsets };
             let name = self.name_of(key);
             self.report(
@@ -101,7 +116,8 @@ impl Checkers {
         // A leader that has lost a marker and skipped its transaction cannot end it for its followers (ADR 61).
         let lacks_marker = |offset| !self.is_guaranteed(key) && follows_leader_without(nodes, log, offset);
         let differs = records.iter().find_map(|(offset, record)| {
-            let uploaded = uploads.records.get(offset).filter(|uploaded| *uploaded != record)?;
+            let uploaded =
+                uploads.records.get(offset).filter(|it| !self.is_as_uploaded(key, *offset, it, record))?;
             if (Record { is_aborted: record.is_aborted, ..uploaded.clone() }) == *record
                 && lacks_marker(Offset(*offset))
             {

@@ -152,8 +152,8 @@ impl Checkers {
             }
             has_new_objects |= uploads.objects.insert(object.key.clone());
             for (offset, record) in object.records.iter().filter(|(offset, _)| start <= *offset) {
-                if let Some(earlier) =
-                    uploads.records.insert(*offset, record.clone()).filter(|it| it != record)
+                if let Some(earlier) = uploads.records.insert(*offset, record.clone())
+                    && !self.is_as_uploaded(key, *offset, &earlier, record)
                 {
                     let text = format!(
                         "{name} offset {offset} was uploaded as {earlier:?}, and again as {record:?}"
