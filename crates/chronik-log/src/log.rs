@@ -146,8 +146,8 @@ pub(crate) struct Writer {
     pub(crate) dir_unsynced: bool,
     /// Whether the leader epoch file is out of date. It is rewritten before the next append.
     pub(crate) epochs_unwritten: bool,
-    /// Whether the leader epoch file lacks an epoch that has no records yet. Only an append needs it there, because
-    /// recovery drops empty epochs.
+    /// Whether the leader epoch file differs only in an epoch that has no records. Only an append needs the file to be
+    /// exact, because recovery drops empty epochs.
     pub(crate) is_new_epoch_unwritten: bool,
     /// The number of records appended since a sync was last requested.
     pub(crate) unsynced_record_count: u64,
@@ -214,6 +214,8 @@ pub(crate) struct LogParts {
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// See [`Writer::epochs_unwritten`].
     pub(crate) epochs_unwritten: bool,
+    /// See [`Writer::is_new_epoch_unwritten`].
+    pub(crate) is_new_epoch_unwritten: bool,
     /// See [`Log::hole`]; sorted.
     pub(crate) holes: Vec<i64>,
     /// See [`Log::deleted_below`].
@@ -285,6 +287,7 @@ impl Log {
                 // record that.
                 dir_unsynced: true,
                 epochs_unwritten: parts.epochs_unwritten,
+                is_new_epoch_unwritten: parts.is_new_epoch_unwritten,
                 unsynced,
                 ..Writer::default()
             }),

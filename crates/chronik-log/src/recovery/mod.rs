@@ -307,7 +307,9 @@ impl Recovery<'_> {
         self.epochs_changed |= self.prior.has_failed_sync && !self.epochs.entries().is_empty();
         self.epochs_changed |= self.epochs.truncate_from_end(offsets.log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(offsets.log_start);
-        self.epochs_changed |= self.was_truncated() || self.epoch_file_is_ahead(entries, offsets.log_end);
+        self.epochs_changed |= self.was_truncated();
+        let is_new_epoch_unwritten =
+            !self.epochs_changed && self.epoch_file_is_ahead(entries, offsets.log_end);
         let mut epochs_unwritten = false;
         if self.epochs_changed {
             let path = self.path.join(names::LEADER_EPOCH_CHECKPOINT);
@@ -352,6 +354,7 @@ impl Recovery<'_> {
                 topic_id != TopicId::ZERO && !is_in_checkpoint,
             ),
             epochs_unwritten,
+            is_new_epoch_unwritten,
             holes,
             deleted_below,
             lost_tail,

@@ -264,6 +264,7 @@ impl Recovery<'_> {
             // Rescan the earlier batches too, because the CRC does not cover a header's length, offset and epoch.
             (*segment, self.epochs, self.producers) = before.clone();
             (self.epochs_changed, self.producers_end) = (epochs_changed, producers_end);
+            self.epoch_file.take();
         }
         let position = last.map_or(segment.size_bytes, |(position, _)| position);
         let source = BatchError::Inconsistent("repeated reads of the segment return different data");

@@ -243,7 +243,10 @@ fn an_epoch_without_records_does_not_make_later_batches_seem_flipped() {
     // A duplicate writes the epoch to the file, but no record.
     append_in(&node.log(), 5, idempotent(1, 0, 0, &[b"v"])).unwrap();
     node.manager.shutdown(now_at(0)).unwrap();
+    let epoch_file = |node: &Node| node.disk.read_file(&file("leader-epoch-checkpoint")).unwrap();
+    let before = epoch_file(&node);
     let node = node.restart(Crash::Process, "boot-1");
+    assert_eq!(epoch_file(&node), before, "a start on a full disk could not write it");
     node.log().append_as_follower(now_at(0), copied(batch(BASE_MS, &[b"v"]), 1, 4), LeaderEpoch(6)).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
     assert_eq!((node.log().hole(), node.manager.has_lost_records()), (None, false));
