@@ -143,7 +143,9 @@ impl RaftNode {
         if config.votes_after_loss {
             apply_vote_after_loss(&mut store)?;
         }
-        if store.is_log_empty() && (config.voters.is_empty() || store.rejoining_up_to().is_some()) {
+        let must_join =
+            config.voters.is_empty() || store.rejoining_up_to().is_some() || store.awaits_snapshot();
+        if store.is_log_empty() && must_join {
             image = store.reset_for_snapshot();
         }
         let recovery = Recovery::of(config.recovery.as_ref(), &store)?;

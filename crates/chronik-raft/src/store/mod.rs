@@ -222,6 +222,11 @@ impl LogStore {
         self.last_index() <= BOOTSTRAP_INDEX && !self.snapshot_in_file
     }
 
+    /// Whether the log starts before the bootstrap snapshot, after a [reset](Self::reset_for_snapshot).
+    pub(crate) fn awaits_snapshot(&self) -> bool {
+        self.snapshot.index < BOOTSTRAP_INDEX
+    }
+
     /// Resets the store to before the bootstrap snapshot, without voters, and returns the empty image.
     ///
     /// A node that is not an initial voter must receive a snapshot. Entries would otherwise be applied to a

@@ -110,6 +110,23 @@ fn a_flipped_bit_in_the_rejoin_index_does_not_cost_the_vote() {
     assert!(!cluster.node(2).is_rejoining());
 }
 
+/// Its log then starts before the bootstrap snapshot, although nothing else shows that it is rejoining.
+#[test]
+fn a_node_that_awaits_its_snapshot_restarts_without_the_rejoin_file() {
+    let mut cluster = Cluster::with_leader();
+    cluster.create(0, 0);
+    replace_disk(&mut cluster, 2);
+    cluster.start(2).unwrap();
+    cluster.lost_kinds = vec![MessageKind::Snapshot];
+    cluster.pass_ms(1_000);
+    cluster.stop(2);
+    cluster.disks[2].remove_file(&Path::new(DIR).join("rejoining")).unwrap();
+    cluster.heal();
+    cluster.start(2).unwrap();
+    cluster.pass_ms(30_000);
+    assert!(cluster.has(2, 0) && !cluster.node(2).is_rejoining());
+}
+
 /// A topic that is large enough to need its own message.
 fn large_topic(number: u32) -> CommandBatch {
     let id = TopicId(u128::from(number) + 1);
