@@ -269,8 +269,8 @@ impl Scan {
                 && !context.checkers.may_start_at(self.key, base)
                 && !context.checkers.is_in_gap(self.key, position..base);
             // The checksum does not cover the base offset, so a flipped bit there may move the batch by any distance.
-            let is_flipped =
-                base != position && context.checkers.may_have_flips() && !(is_compacted && position < base);
+            let may_follow_compaction = is_compacted && position < base && base < data.high_watermark;
+            let is_flipped = base != position && context.checkers.may_have_flips() && !may_follow_compaction;
             if is_flipped && !is_gap || is_gap && context.checkers.attribute_to_disk(context.now_ms) {
                 self.requests_left = self.requests_left.min(1);
                 self.position = Some(position.max(end.min(data.high_watermark)));
