@@ -90,7 +90,8 @@ pub(super) fn plan_start(
     if head.is_untiering || head.is_tiered && !is_tiered {
         // Otherwise the election of a replica that has evicted more would delete records later.
         return propose(partition.common_start_offset().get());
-    } else if head.is_tiered != is_tiered || is_claimed && !head.is_tiered && head.start_offset < local_start
+    } else if head.is_tiered != is_tiered
+        || is_claimed && !head.has_tiered_records() && head.start_offset < local_start
     {
         return propose(local_start);
     } else if is_claimed && head.contents.is_some() && !settings.keeps_objects() {

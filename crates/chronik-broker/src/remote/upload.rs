@@ -128,8 +128,11 @@ impl Remote {
             }
             extent = Extent::Until(stable);
         }
-        let start_offset =
-            if head.is_tiered { head.start_offset } else { head.start_offset.max(local_start.get()) };
+        let start_offset = if head.has_tiered_records() {
+            head.start_offset
+        } else {
+            head.start_offset.max(local_start.get())
+        };
         upload.next = local_start.max(Offset(if base.is_some() { head.end_offset() } else { start_offset }));
         upload.contents = head.contents.clone().filter(|_| base.is_some());
         upload.manifest = base.unwrap_or_default();

@@ -88,6 +88,18 @@ fn records_deleted_before_tiering_stay_deleted() {
 }
 
 /// The leader has proposed each while tiering was off, and it is committed after tiering is on again.
+/// The leader has evicted them just as an earlier period of tiering ended, and no other replica knew.
+#[test]
+fn records_that_neither_the_leader_nor_an_object_has_are_out_of_range() {
+    let setup = Setup::new(&TIERED);
+    setup.pass(1_000);
+    setup.append(4);
+    setup.fixture.partition(TOPIC, 0).log().delete_records(chronik_types::Offset(2)).unwrap();
+    setup.pass(10_000);
+    assert_eq!((setup.head().start_offset, setup.head().end_offset()), (2, 4));
+    assert_eq!(code(setup.fetch(1).error_code), ErrorCode::OffsetOutOfRange);
+}
+
 #[test]
 fn delayed_end_of_tiering_deletes_no_evicted_record() {
     for abandons in [false, true] {
