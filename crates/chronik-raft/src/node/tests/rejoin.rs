@@ -123,7 +123,8 @@ fn a_node_that_awaits_its_snapshot_restarts_without_the_rejoin_file() {
     cluster.disks[2].remove_file(&Path::new(DIR).join("rejoining")).unwrap();
     cluster.heal();
     cluster.start(2).unwrap();
-    cluster.pass_ms(30_000);
+    cluster.node_mut(0).snapshot_finished(node(2), false);
+    cluster.pass_ms(3_000);
     assert!(cluster.has(2, 0) && !cluster.node(2).is_rejoining());
 }
 
