@@ -78,9 +78,9 @@ impl World {
         let end_ms = self.now_ms + if is_slow { SLOW_MS_MAX } else { FAILURE_MS + reconnecting_ms };
         self.begin_failure(failure, node, end_ms - self.now_ms);
         self.run_until(self.now_ms + ONSET_MS);
-        // With a lag limit below two round trips and a fetch wait, the ISRs change faster than a handover can be committed.
-        let has_stable_isrs = failure != Failure::SlowNetwork
-            || 4 * DELAY_MS + u64::from(self.plan.replica_wait_ms.unsigned_abs()) <= self.plan.replica_lag_ms;
+        // With a lag limit below two fetches, the ISRs change faster than a handover can be committed.
+        let fetch_ms = 2 * DELAY_MS + u64::from(self.plan.replica_wait_ms.unsigned_abs());
+        let has_stable_isrs = failure != Failure::SlowNetwork || 2 * fetch_ms <= self.plan.replica_lag_ms;
         if let Err(index) = self.wait_for_writes(end_ms, is_writable)
             && has_stable_isrs
         {
