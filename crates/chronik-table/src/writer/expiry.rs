@@ -28,6 +28,8 @@ pub(super) struct Expiry {
     pub(super) hides: bool,
     /// The last version that this writer has not committed itself. Another node may have published any up to it.
     pub(super) inherited: u64,
+    /// The writer's version when this step began. If the step is cancelled, the node may publish any from then on.
+    pub(super) began_with: u64,
 }
 
 pub(super) fn is_older(time_ms: i64, age_ms: u64, now_ms: i64) -> bool {
@@ -55,8 +57,8 @@ impl Expiry {
         pins.retain_mut(|pin| {
             pin.is_sent |= [confirmed, pending].contains(&Some(pin.version));
             // If the outcome of this commit stays unknown, the node publishes the version before it.
-            let is_last = pin.version == metadata.state.version.saturating_sub(1);
-            (pin.is_sent || pin.version <= self.inherited || is_last)
+            let is_recent = self.began_with.min(metadata.state.version.saturating_sub(1)) <= pin.version;
+            (pin.is_sent || pin.version <= self.inherited || is_recent)
                 && confirmed <= Some(pin.version)
                 && !is_older(pin.since_ms, PIN_RETENTION_MS, now_ms)
         });

@@ -163,7 +163,8 @@ impl Writer {
 
     fn configure(&mut self, topic: &Topic, publication: Publication) {
         let (retention_ms, hides) = (topic.config.snapshot_retention_ms, topic.allows_new_properties());
-        self.expiry = Expiry { retention_ms, publication, hides, ..self.expiry };
+        self.expiry =
+            Expiry { retention_ms, publication, hides, began_with: self.known_version, ..self.expiry };
     }
 
     /// The rewrite that a table's columns need.

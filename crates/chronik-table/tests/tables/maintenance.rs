@@ -235,3 +235,18 @@ fn version_before_an_unconfirmed_commit_stays_for_its_publication() {
     node.commit_rows(10);
     assert!(node.names("").contains(&metadata_name(3)));
 }
+
+/// A cancelled step leaves the summary at any of its versions, and the node publishes that one.
+#[test]
+fn all_versions_of_a_step_stay_until_the_next_one() {
+    let mut node = Node::with_rows(APPEND, 1);
+    node.publication = Publication { is_enabled: true, confirmed: Some(1), pending: None };
+    let pinned = |node: &Node| node.metadata().state.pins.iter().map(|it| it.version).collect::<Vec<_>>();
+    // The step commits the new generation as version 3, and the row as version 4.
+    node.world.topic.lock().generation += 1;
+    node.produce();
+    node.step().unwrap();
+    assert_eq!(pinned(&node), [2, 3]);
+    node.commit_rows(1);
+    assert_eq!(pinned(&node), [4]);
+}
