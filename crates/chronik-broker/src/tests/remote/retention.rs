@@ -87,7 +87,6 @@ fn records_deleted_before_tiering_stay_deleted() {
     assert_eq!((setup.head().is_tiered, setup.list_offset(-2)), (true, Ok((2, 0))));
 }
 
-/// The leader has proposed each while tiering was off, and it is committed after tiering is on again.
 /// The leader has evicted them just as an earlier period of tiering ended, and no other replica knew.
 #[test]
 fn records_that_neither_the_leader_nor_an_object_has_are_out_of_range() {
@@ -105,6 +104,7 @@ fn records_that_neither_the_leader_nor_an_object_has_are_out_of_range() {
     assert_eq!(code(setup.fetch(1).error_code), ErrorCode::OffsetOutOfRange);
 }
 
+/// The leader has proposed each while tiering was off, and it is committed after tiering is on again.
 #[test]
 fn delayed_end_of_tiering_deletes_no_evicted_record() {
     for abandons in [false, true] {
