@@ -269,7 +269,7 @@ impl Log {
             topic_id_requests: Mutex::default(),
             was_flushed: AtomicBool::new(false),
             is_ahead_of_clock: AtomicBool::new(false),
-            reads: crate::reader::ReadState::default(),
+            reads: crate::reader::ReadState::new(parts.log_end_offset),
             remote: crate::remote::RemoteState::default(),
             holes: IoMutex::new(parts.holes),
             fetched_past_holes_in: AtomicI32::new(i32::MIN),

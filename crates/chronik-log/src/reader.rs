@@ -81,6 +81,8 @@ pub struct FileRegion {
     pub len_bytes: u64,
     /// Whether a read that located it has missed the page cache.
     pub is_cold: bool,
+    /// Whether its bytes may have come from the disk. Otherwise, they have been in memory since this process wrote them.
+    pub is_from_disk: bool,
     /// Set if the region comes from a log.
     origin: Option<Origin>,
 }
@@ -88,7 +90,7 @@ pub struct FileRegion {
 impl FileRegion {
     /// A region of a file that the caller has opened.
     pub fn new(file: Arc<dyn DiskFile>, position: u64, len_bytes: u64) -> Self {
-        Self { file, position, len_bytes, is_cold: false, origin: None }
+        Self { file, position, len_bytes, is_cold: false, is_from_disk: false, origin: None }
     }
 }
 
@@ -387,6 +389,7 @@ impl Log {
             position: first.position,
             len_bytes,
             is_cold,
+            is_from_disk: is_cold || self.reads.is_from_disk(start_offset),
             origin,
         });
         result.len_bytes = len_bytes;

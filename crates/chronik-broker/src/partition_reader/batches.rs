@@ -1,4 +1,6 @@
 //! Visits the batches of a read, for callers that act on their contents. Batches from a file are verified first.
+//!
+//! A fetch sends a file region unread only if it has never left the page cache (ADR 15).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,6 +44,27 @@ impl Records {
             aborted: &self.aborted,
         }
     }
+
+    /// Verifies batches from the disk, and ends the read before a corrupt one. Fails if that is the first.
+    pub(crate) fn verified(mut self, partition: &Partition) -> Result<Self, ErrorCode> {
+        if !matches!(&self.read.data, ReadData::File(region) if region.is_from_disk) {
+            return Ok(self);
+        }
+        let (mut len_bytes, mut next_offset) = (0, self.start_offset);
+        let visited = self.batches().visit(partition, |batch| {
+            (len_bytes, next_offset) = (len_bytes + batch.bytes.len() as u64, Offset(batch.last).next());
+            true
+        });
+        match (visited, &mut self.read.data) {
+            (Err(error), _) if len_bytes == 0 => return Err(error),
+            (Err(_), ReadData::File(region)) => {
+                (region.len_bytes, self.read.len_bytes, self.read.next_offset) =
+                    (len_bytes, len_bytes, next_offset);
+            }
+            _ => {}
+        }
+        Ok(self)
+    }
 }
 
 impl Batches<'_> {
@@ -49,11 +72,16 @@ impl Batches<'_> {
     pub(crate) fn visit(
         &self,
         partition: &Partition,
-        visit: impl FnMut(VerifiedBatch<'_>) -> bool,
+        mut visit: impl FnMut(VerifiedBatch<'_>) -> bool,
     ) -> Result<(), ErrorCode> {
-        self.visit_intact(visit).ok_or_else(|| {
+        let mut next_offset = self.offsets.start;
+        let visited = self.visit_intact(|batch| {
+            next_offset = Offset(batch.last).next();
+            visit(batch)
+        });
+        visited.ok_or_else(|| {
             if matches!(self.data, ReadData::File(_)) {
-                partition.log().report_suspected_corruption(self.offsets.start);
+                partition.log().report_suspected_corruption(next_offset);
             }
             ErrorCode::KafkaStorageError
         })
@@ -88,15 +116,15 @@ impl Batches<'_> {
             }
             ReadData::File(region) => {
                 let mut reader = BatchReader { region, chunk: Vec::new(), chunk_position: 0 };
-                let mut position = region.position;
+                let (mut position, mut next_offset) = (region.position, self.offsets.start);
                 while position < region.position + region.len_bytes {
-                    let (header, bytes) = reader.batch_at(position)?;
+                    let (header, bytes) = reader.batch_at(position, next_offset)?;
                     let len_bytes = bytes.len() as u64;
                     let part = ResponsePart::File { file: Arc::clone(&region.file), position, len_bytes };
                     if !check_and_visit(&header, bytes, part)? {
                         break;
                     }
-                    position += len_bytes;
+                    (position, next_offset) = (position + len_bytes, header.last_offset()?.next());
                 }
             }
         }
@@ -112,12 +140,18 @@ struct BatchReader<'a> {
 }
 
 impl BatchReader<'_> {
-    /// The batch at a position, if it is within the region and its checksum is right.
-    fn batch_at(&mut self, position: u64) -> Option<(BatchHeader, &[u8])> {
+    /// The batch at a position, if it is within the region and its checksum is right. If it starts after `offset`, the
+    /// next batch must not overlap it.
+    fn batch_at(&mut self, position: u64, offset: Offset) -> Option<(BatchHeader, &[u8])> {
         let header = BatchHeader::parse(self.bytes_at(position, BATCH_HEADER_BYTES)?).ok()?;
-        let bytes = self.bytes_at(position, header.size_bytes)?;
+        let is_last = self.region.position + self.region.len_bytes <= position + header.size_bytes as u64;
+        let next_bytes = if offset < header.base_offset && !is_last { BATCH_HEADER_BYTES } else { 0 };
+        let (bytes, next) =
+            self.bytes_at(position, header.size_bytes + next_bytes)?.split_at_checked(header.size_bytes)?;
         header.check_crc(bytes).ok()?;
-        Some((header, bytes))
+        let is_overlapped =
+            BatchHeader::parse(next).is_ok_and(|next| Some(next.base_offset) <= header.last_offset());
+        (!is_overlapped).then_some((header, bytes))
     }
 
     fn bytes_at(&mut self, position: u64, length: usize) -> Option<&[u8]> {

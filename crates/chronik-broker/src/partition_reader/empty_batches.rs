@@ -49,9 +49,9 @@ impl PartitionReader<'_> {
             // In other logs, an empty batch stands for lost records, and matters only if the read has no other.
             let may_have_empty = is_compacted || len_bytes.is_multiple_of(BATCH_HEADER_BYTES as u64);
             if len_bytes == 0 || !may_have_empty && skipped_bytes == 0 {
-                return Ok(Some(records));
+                return records.verified(self.partition).map(Some);
             }
-            let selected = self.select(&mut records, &request);
+            let selected = self.select(&mut records, &request)?;
             skipped_bytes += len_bytes;
             next.start_offset = records.read.next_offset;
             next.max_bytes = request.max_bytes.max(SKIP_READ_BYTES_MIN);
@@ -67,7 +67,7 @@ impl PartitionReader<'_> {
     }
 
     /// Narrows a read to the batches that have records and fit into the request, or else to one empty batch.
-    fn select(&self, records: &mut Records, request: &ReadRequest) -> Selection {
+    fn select(&self, records: &mut Records, request: &ReadRequest) -> Result<Selection, ErrorCode> {
         let (mut kept, mut kept_bytes, mut last_empty) = (Parts::default(), 0, None);
         let (mut next_offset, mut is_cut) = (records.start_offset, false);
         let visited = records.batches().visit(self.partition, |batch| {
@@ -85,21 +85,20 @@ impl PartitionReader<'_> {
             }
             !is_cut
         });
-        // The consumer detects the corruption, as in any other read.
-        if visited.is_err() && kept_bytes == 0 {
-            return Selection::default();
+        if kept_bytes == 0 {
+            visited?;
         }
         if let Some(empty) = last_empty.filter(|_| kept_bytes == 0 && !is_cut) {
             // Unlike the stored batch, this one is never a marker.
             *records = self.placeholder(empty.base_offset..next_offset, empty.partition_leader_epoch);
-            return Selection { regions: Vec::new(), is_empty_batch: true };
+            return Ok(Selection { regions: Vec::new(), is_empty_batch: true });
         }
         let read = &mut records.read;
         (read.len_bytes, read.next_offset) = (kept_bytes as u64, next_offset);
         if kept.regions.is_empty() {
             read.data = if kept_bytes == 0 { ReadData::Empty } else { ReadData::Memory(kept.batches) };
         }
-        Selection { regions: kept.regions, is_empty_batch: false }
+        Ok(Selection { regions: kept.regions, is_empty_batch: false })
     }
 }
 

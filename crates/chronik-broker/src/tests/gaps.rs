@@ -85,11 +85,19 @@ fn batches(data: &PartitionData) -> Vec<(i64, i32)> {
 }
 
 pub(super) fn consume(fixture: &Fixture, fetch_offset: i64) -> Result<Vec<(i64, i32)>, ErrorCode> {
+    consume_with(fixture, 12, fetch_offset)
+}
+
+pub(super) fn consume_with(
+    fixture: &Fixture,
+    version: i16,
+    fetch_offset: i64,
+) -> Result<Vec<(i64, i32)>, ErrorCode> {
     let partitions =
         vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "shared".to_owned(), partitions, ..Default::default() }];
     let data =
-        only_partition(fixture.call(12, &FetchRequest { replica_id: -1, topics, ..Default::default() }));
+        only_partition(fixture.call(version, &FetchRequest { replica_id: -1, topics, ..Default::default() }));
     if data.error_code == 0 { Ok(batches(&data)) } else { Err(code(data.error_code)) }
 }
 

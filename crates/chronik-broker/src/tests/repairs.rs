@@ -13,8 +13,8 @@ use chronik_types::{ErrorCode, NodeId, Offset};
 use parking_lot::Mutex;
 
 use super::fetchers::decode_fetch;
-use super::followers::{apply_response, as_stored, batch, empty_response, update_isr};
-use super::gaps::{consume, leader, offer, offsets, reported_lag, settle};
+use super::followers::{apply_response, as_stored, batch, empty_response, update_isr, write};
+use super::gaps::{consume, consume_with, leader, offer, offsets, reported_lag, settle};
 use super::leadership::{TOPIC, elect_leader, produce, replica_fetch, three_brokers};
 use super::{Fixture, LOG_DIR, code, take_response};
 use crate::clock::Clock as _;
@@ -231,6 +231,34 @@ fn started_with_flipped_bit(byte: u64, elected: i32) -> Fixture {
     elect_leader(&fixture, elected);
     replica_fetch(&fixture, 2, 6, 0);
     fixture
+}
+
+#[test]
+fn a_consumer_gets_no_corrupt_batch_from_the_disk_before_the_scrub_has_found_it() {
+    // The base offset moves up within the read, down, and beyond the log. Then the value changes.
+    for (byte, mask) in [(7, 2), (7, 4), (2, 1), (68, 1)] {
+        // Version 11 hides empty batches, which it does differently in a compacted log.
+        for (version, compact) in [(12, false), (11, false), (11, true)] {
+            let fixture = three_brokers();
+            (0..10).for_each(|_| _ = write(&fixture, batch("value")).unwrap());
+            [2, 3].into_iter().for_each(|node| _ = replica_fetch(&fixture, node, 10, 0));
+            let stopped = fixture.shut_down();
+            let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
+            stopped.disk.corrupt(&path, 4 * batch("value").len() as u64 + byte, mask).unwrap();
+            let fixture = stopped.start();
+            update_isr(&fixture, &[1, 2]);
+            elect_leader(&fixture, 1);
+            replica_fetch(&fixture, 2, 10, 0);
+            let log = Arc::clone(fixture.partition("shared", 0).log());
+            let mut config = chronik_log::LogConfig::clone(&log.config());
+            config.cleanup_policy.compact = compact;
+            log.update_config(config.into());
+
+            let case = format!("byte {byte}, mask {mask}, version {version}, compact {compact}");
+            assert_eq!(consume_with(&fixture, version, 2), Ok(vec![(2, 1), (3, 1)]), "{case}");
+            assert_eq!(consume_with(&fixture, version, 4).unwrap_or_default(), [], "{case}");
+        }
+    }
 }
 
 #[test]

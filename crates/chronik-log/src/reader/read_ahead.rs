@@ -125,6 +125,7 @@ impl Log {
             && view.ring.as_ref().is_none_or(|ring| ring.bytes_from(offset).is_none());
         let Some(target) = Target::at(&view, offset).filter(|_| is_in_file) else { return 0 };
         drop(view);
+        self.reads.record_load(target.next_offset);
         // The reader gets the same error, and reports it.
         self.queue_job(target.key(), 0, move |log| drop(log.locate_and_load(&target, offset, max_bytes)));
         let count_from = |offset: i64| target.next_offset.abs_diff(offset.max(target.base_offset));
@@ -156,6 +157,7 @@ impl Log {
         let (size_bytes, next_offset) = self.segment_end(key)?;
         let (mut missing, jobs) =
             self.reads.windows.advance(key, wanted.start..wanted.end.min(size_bytes), is_cold)?;
+        self.reads.record_load(next_offset.get());
         while !missing.is_empty() {
             let (start, jobs) = (missing.start, Arc::clone(&jobs));
             let len_bytes = PIECE_BYTES.min(missing.end - start);

@@ -1,6 +1,7 @@
 //! The state that a log keeps to make its next reads cheap. None of it affects which batches a read returns.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -20,6 +21,23 @@ pub(crate) struct ReadState {
     pub(crate) tail: TailDemand,
     pub(crate) ends: ReadEnds,
     pub(super) windows: Windows,
+    /// The page cache may have loaded the batches below this offset from the disk.
+    from_disk_below: AtomicI64,
+}
+
+impl ReadState {
+    pub(crate) fn new(log_end_offset: i64) -> Self {
+        Self { from_disk_below: AtomicI64::new(log_end_offset), ..Self::default() }
+    }
+
+    /// Call this before loading a segment that ends at `end_offset`. Earlier segments have left the cache before it.
+    pub(super) fn record_load(&self, end_offset: i64) {
+        self.from_disk_below.fetch_max(end_offset, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_from_disk(&self, offset: i64) -> bool {
+        offset < self.from_disk_below.load(Ordering::SeqCst)
+    }
 }
 
 /// Where a read ended, and the next read of the same client starts.

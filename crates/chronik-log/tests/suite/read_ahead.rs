@@ -139,6 +139,36 @@ fn consume(log: &Arc<Log>, machine: &Machine) -> (usize, usize) {
 }
 
 #[test]
+fn batches_count_as_from_the_disk_after_a_miss_and_after_a_start() {
+    let (log, machine) = cold_log(160);
+    let is_from_disk = |log: &Arc<Log>, offset| fetch(log, offset, 1).is_from_disk;
+    for offset in (0..160).step_by(4) {
+        assert!(is_from_disk(&log, offset), "{offset}");
+        machine.run();
+    }
+    assert!(is_from_disk(&log, 0), "the cached pages are the disk's too");
+    append_sized(&log, 4, 50_000);
+    let cache_last_segment = || {
+        let path = dir().join(format!("{}/{:020}.log", partition(), 160));
+        machine.pages.lock().extend((0..200).map(|page| (path.clone(), page)));
+    };
+    cache_last_segment();
+    assert!(!is_from_disk(&log, 160));
+
+    let disk = SimDisk::new();
+    let open = || {
+        let disk: Arc<dyn Disk> = Arc::new(CachingDisk(disk.clone(), Arc::clone(&machine)));
+        let config = Arc::new(LogConfig::default());
+        let manager = open_manager(&disk, &dir(), options("boot"), &config, now_at(0)).unwrap();
+        manager.get_or_create(&partition(), TOPIC_ID, config).unwrap()
+    };
+    append_sized(&open(), 4, 50_000);
+    let log = open();
+    append_sized(&log, 4, 50_000);
+    assert_eq!([0, 4].map(|offset| is_from_disk(&log, offset)), [true, false]);
+}
+
+#[test]
 fn a_backlog_of_three_segments_misses_once_and_needs_no_job_while_it_is_cached() {
     let (log, machine) = cold_log(240);
     for _ in 0..2 {

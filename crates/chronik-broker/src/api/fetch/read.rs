@@ -441,7 +441,7 @@ fn try_read(
     let read = match limits.replica {
         Some(_) => reader.read_for_follower(request, &limits.remote, LeaderEpoch(fetch.last_fetched_epoch)),
         None if limits.hides_empty_batches => reader.read_nonempty(request, &mut outcome.selection),
-        None => reader.read(request),
+        None => reader.read(request).and_then(|read| read.map(|it| it.verified(partition)).transpose()),
     };
     let read = match read {
         // The follower still needs the high watermark: it serves the repair of a batch only if that is below it.
