@@ -11,6 +11,7 @@ use chronik_remote::{Manifest, Span};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
 
 use super::backlog::{Backlog, Position};
+use super::proof::Proof;
 use super::{Failure, Remote};
 use crate::config::{RemoteSettings, TimeAndSize};
 use crate::partition::Partition;
@@ -78,7 +79,7 @@ pub(super) fn plan_start(
     image: &MetadataImage,
     (partition, epoch): (&Partition, LeaderEpoch),
     (head, settings, backlog): (&RemoteHead, &RemoteSettings, &Backlog),
-    is_retention_due: bool,
+    (proof, is_retention_due): (&Proof, bool),
 ) -> Option<StartChange> {
     let is_tiered = settings.is_tiered && !head.is_untiering;
     let propose = |start_offset| {
@@ -87,12 +88,12 @@ pub(super) fn plan_start(
     let local_start = partition.log().log_start_offset().get();
     // Metadata that was rolled back may not know that the partition is tiered.
     let is_claimed = image.remote_state().is_some_and(|state| !state.is_rolled_back);
+    // Nor may it know the objects, so only the bucket can show that a tiered partition has none.
+    let is_all_local = || !head.is_tiered || head.contents.is_none() && proof.hold().is_none();
     if head.is_untiering || head.is_tiered && !is_tiered {
         // Otherwise the election of a replica that has evicted more would delete records later.
         return propose(partition.common_start_offset().get());
-    } else if head.is_tiered != is_tiered
-        || is_claimed && !head.has_tiered_records() && head.start_offset < local_start
-    {
+    } else if head.is_tiered != is_tiered || is_claimed && head.start_offset < local_start && is_all_local() {
         return propose(local_start);
     } else if is_claimed && head.contents.is_some() && !settings.keeps_objects() {
         if partition.high_watermark().get() < head.end_offset() {

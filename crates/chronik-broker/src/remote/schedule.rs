@@ -397,7 +397,8 @@ impl Visit<'_> {
         }
         self.revisit_at(self.tracked.retention_at);
         let leader = (&**self.partition, epoch);
-        match plan_start(self.now, self.image, leader, (head, settings, backlog), is_retention_due) {
+        let conditions = (&*self.remote.proof, is_retention_due);
+        match plan_start(self.now, self.image, leader, (head, settings, backlog), conditions) {
             Some(StartChange::Propose(command)) => {
                 self.tracked.activities[Work::Start as usize].is_running = true;
                 self.commands.push((self.partition.key(), *command));

@@ -128,7 +128,7 @@ impl Remote {
             }
             extent = Extent::Until(stable);
         }
-        let start_offset = if head.has_tiered_records() {
+        let start_offset = if head.is_tiered && head.contents.is_some() {
             head.start_offset
         } else {
             head.start_offset.max(local_start.get())

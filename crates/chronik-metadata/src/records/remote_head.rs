@@ -167,11 +167,6 @@ impl RemoteHead {
         self.contents.as_ref().map_or(self.start_offset, |contents| contents.end_offset)
     }
 
-    /// Whether objects may have records that precede a replica's local start.
-    pub fn has_tiered_records(&self) -> bool {
-        self.is_tiered && self.contents.is_some()
-    }
-
     fn replace_contents(&mut self, generation: u64, contents: Option<RemoteContents>) {
         (self.generation, self.version) = (generation, self.version.saturating_add(1));
         self.contents = contents.filter(|contents| self.start_offset < contents.end_offset);

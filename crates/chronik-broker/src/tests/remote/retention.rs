@@ -90,18 +90,22 @@ fn records_deleted_before_tiering_stay_deleted() {
 /// The leader has evicted them just as an earlier period of tiering ended, and no other replica knew.
 #[test]
 fn records_that_neither_the_leader_nor_an_object_has_are_out_of_range() {
-    let setup = Setup::new(&TIERED);
-    setup.pass(1_000);
-    setup.set_down(true);
-    setup.append(4);
-    setup.pass(1_000);
-    assert!(setup.head().is_tiered && setup.head().contents.is_none());
-    setup.fixture.partition(TOPIC, 0).log().delete_records(chronik_types::Offset(2)).unwrap();
-    setup.pass(20_000);
-    setup.set_down(false);
-    setup.pass(20_000);
-    assert_eq!((setup.head().start_offset, setup.head().end_offset()), (2, 4));
-    assert_eq!(code(setup.fetch(1).error_code), ErrorCode::OffsetOutOfRange);
+    // Without fresh evidence, the metadata may have been rolled back to before their upload.
+    for (down_ms, start_offset) in [(1_000, 2), (60_000, 0)] {
+        let setup = Setup::new(&TIERED);
+        setup.pass(1_000);
+        setup.set_down(true);
+        setup.append(4);
+        setup.pass(down_ms);
+        assert!(setup.head().is_tiered && setup.head().contents.is_none());
+        setup.fixture.partition(TOPIC, 0).log().delete_records(chronik_types::Offset(2)).unwrap();
+        setup.pass(20_000);
+        assert_eq!(setup.head().start_offset, start_offset, "{down_ms}");
+        setup.set_down(false);
+        setup.pass(60_000);
+        assert_eq!((setup.head().start_offset, setup.head().end_offset()), (2, 4));
+        assert_eq!(code(setup.fetch(1).error_code), ErrorCode::OffsetOutOfRange);
+    }
 }
 
 /// The leader has proposed each while tiering was off, and it is committed after tiering is on again.
