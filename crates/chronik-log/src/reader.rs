@@ -81,7 +81,7 @@ pub struct FileRegion {
     pub len_bytes: u64,
     /// Whether a read that located it has missed the page cache.
     pub is_cold: bool,
-    /// Whether its bytes may have come from the disk. Otherwise, they have been in memory since this process wrote them.
+    /// Whether its batches precede this process, or a read of the log has missed the page cache at or after them.
     pub is_from_disk: bool,
     /// Set if the region comes from a log.
     origin: Option<Origin>,
@@ -297,11 +297,14 @@ impl Log {
         let first = match previous.and_then(|end| end.batch_in(target)) {
             Some(first) => {
                 cursor.resume_after(&first, request.max_bytes);
-                Some(first)
+                Some((first, start_offset))
             }
             None => self.find_first(&mut cursor, start_offset, &file, target)?,
         };
-        let Some(first) = first else { return Ok(None) };
+        if file.has_missed() {
+            self.reads.record_load(target.next_offset);
+        }
+        let Some((first, previous_end)) = first else { return Ok(None) };
         let mut result = ReadResult {
             data: ReadData::Empty,
             len_bytes: 0,
@@ -314,7 +317,8 @@ impl Log {
         let max_bytes = request.max_bytes as u64;
         let first_is_too_large = first.header.size_bytes as u64 > max_bytes;
         let is_misplaced = !(start_offset..result.log_end_offset.get()).contains(&first.last_offset())
-            || follows_false_gap(&first, start_offset, &file, target);
+            || follows_false_gap(&first, start_offset.min(previous_end), &file, target)
+            || first.header.base_offset.get() < previous_end && !is_continued(&first, &file, target);
         if is_misplaced
             || upper_bound <= first.last_offset()
             || (first_is_too_large && !request.at_least_one_batch)
@@ -399,29 +403,34 @@ impl Log {
         Ok(Some(result))
     }
 
-    /// Moves the cursor past the batch that contains `start_offset`, or past the first batch after it.
+    /// Moves the cursor past the batch that contains `start_offset`, or past the first batch after it. Returns it
+    /// with the offset after the previous batch, or with its own base offset if the index confirms that.
     fn find_first(
         &self,
         cursor: &mut Cursor<'_>,
         start_offset: i64,
         file: &dyn DiskFile,
         target: &Target,
-    ) -> Result<Option<FoundBatch>, ScanError> {
+    ) -> Result<Option<(FoundBatch, i64)>, ScanError> {
         cursor.skip_to_offset(start_offset)?;
-        // The offset after the previous batch.
+        let indexed_position = Some(cursor.position()).filter(|position| 0 < *position);
         let mut previous_end = target.base_offset;
         loop {
-            match cursor.next_header()? {
+            let found = cursor.next_header()?;
+            if let Some(found) = found.filter(|found| Some(found.position) == indexed_position) {
+                previous_end = found.header.base_offset.get();
+            }
+            match found {
                 Some(found) if found.last_offset() < start_offset => {
                     let overlaps_previous = found.header.base_offset.get() < previous_end;
                     if overlaps_previous && !is_followed_by(&found, start_offset, file, target) {
                         // This is the requested batch, but its header is corrupt.
-                        return Ok(Some(found));
+                        return Ok(Some((found, previous_end)));
                     }
                     previous_end = previous_end.max(found.last_offset().saturating_add(1));
                 }
                 Some(found) if self.overstates_last_offset(&found, start_offset, file, target) => {}
-                found => return Ok(found),
+                found => return Ok(found.map(|found| (found, previous_end))),
             }
         }
     }
@@ -463,6 +472,13 @@ fn follows_false_gap(found: &FoundBatch, offset: i64, file: &dyn DiskFile, targe
     offset < found.header.base_offset.get()
         && (target.next_offset <= found.last_offset()
             || is_followed_by(found, found.last_offset(), file, target))
+}
+
+/// Whether the next batch, or the end of the segment, follows `found` without a gap or an overlap.
+fn is_continued(found: &FoundBatch, file: &dyn DiskFile, target: &Target) -> bool {
+    let next = BatchWalker::headers(file, found.end_position(), target.size_bytes).next_header();
+    let next_offset = next.map(|next| next.map_or(target.next_offset, |next| next.header.base_offset.get()));
+    next_offset.is_ok_and(|offset| offset == found.last_offset().saturating_add(1))
 }
 
 /// Whether the batch after `found` starts at or before `offset`.

@@ -1,6 +1,6 @@
 //! Visits the batches of a read, for callers that act on their contents. Batches from a file are verified first.
 //!
-//! A fetch sends a file region unread only if it has never left the page cache (ADR 15).
+//! A fetch sends a file region unread, unless it [is from the disk](FileRegion::is_from_disk) (ADR 15).
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use chronik_disk::{Disk as _, Fault, FaultRule, Operation};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
+use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, NodeId, Offset};
 use parking_lot::Mutex;
 
@@ -259,6 +260,33 @@ fn a_consumer_gets_no_corrupt_batch_from_the_disk_before_the_scrub_has_found_it(
             assert_eq!(consume_with(&fixture, version, 4).unwrap_or_default(), [], "{case}");
         }
     }
+}
+
+#[test]
+fn a_consumer_gets_no_batch_that_has_moved_by_less_than_its_length() {
+    // The batch of offsets 6 to 11 moves down by two, or up by one.
+    for (mask, fetch_offset) in [(2, 6), (2, 8), (1, 6), (1, 8)] {
+        let fixture = three_brokers();
+        (0..4).for_each(|_| _ = write(&fixture, six_records()).unwrap());
+        [2, 3].into_iter().for_each(|node| _ = replica_fetch(&fixture, node, 24, 0));
+        let stopped = fixture.shut_down();
+        let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
+        stopped.disk.corrupt(&path, six_records().len() as u64 + 7, mask).unwrap();
+        let fixture = stopped.start();
+        update_isr(&fixture, &[1, 2]);
+        elect_leader(&fixture, 1);
+        replica_fetch(&fixture, 2, 24, 0);
+        assert_eq!(consume(&fixture, 0), Ok(vec![(0, 6)]), "mask {mask}");
+        assert_eq!(consume(&fixture, fetch_offset).unwrap_or_default(), [], "mask {mask} at {fetch_offset}");
+    }
+}
+
+fn six_records() -> BytesMut {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    (0..6).for_each(|_| {
+        _ = builder.append(chronik_types::TimestampMs(1_000_000), None, Some(b"value"), &[]).unwrap()
+    });
+    builder.finish().unwrap()
 }
 
 #[test]

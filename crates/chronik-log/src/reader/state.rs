@@ -30,7 +30,7 @@ impl ReadState {
         Self { from_disk_below: AtomicI64::new(log_end_offset), ..Self::default() }
     }
 
-    /// Call this before loading a segment that ends at `end_offset`. Earlier segments have left the cache before it.
+    /// Notes that a segment that ends at `end_offset` is being loaded. Earlier segments have left the cache before it.
     pub(super) fn record_load(&self, end_offset: i64) {
         self.from_disk_below.fetch_max(end_offset, Ordering::SeqCst);
     }
