@@ -234,22 +234,31 @@ fn started_with_flipped_bit(byte: u64, elected: i32) -> Fixture {
     fixture
 }
 
+/// This broker leads ten copies of `batch`. Bits of the one at `index` have flipped while it was stopped.
+fn led_with_flipped_batch(batch: &BytesMut, index: u64, (byte, mask): (u64, u8)) -> Fixture {
+    let fixture = three_brokers();
+    (0..10).for_each(|_| _ = write(&fixture, batch.clone()).unwrap());
+    let end = offsets(&fixture).1;
+    for node in [2, 3] {
+        replica_fetch(&fixture, node, end, 0);
+    }
+    let stopped = fixture.shut_down();
+    let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
+    stopped.disk.corrupt(&path, index * batch.len() as u64 + byte, mask).unwrap();
+    let fixture = stopped.start();
+    update_isr(&fixture, &[1, 2]);
+    elect_leader(&fixture, 1);
+    replica_fetch(&fixture, 2, end, 0);
+    fixture
+}
+
 #[test]
 fn a_consumer_gets_no_corrupt_batch_from_the_disk_before_the_scrub_has_found_it() {
     // The base offset moves up within the read, down, and beyond the log. Then the value changes.
     for (byte, mask) in [(7, 2), (7, 4), (2, 1), (68, 1)] {
         // Version 11 hides empty batches, which it does differently in a compacted log.
         for (version, compact) in [(12, false), (11, false), (11, true)] {
-            let fixture = three_brokers();
-            (0..10).for_each(|_| _ = write(&fixture, batch("value")).unwrap());
-            [2, 3].into_iter().for_each(|node| _ = replica_fetch(&fixture, node, 10, 0));
-            let stopped = fixture.shut_down();
-            let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
-            stopped.disk.corrupt(&path, 4 * batch("value").len() as u64 + byte, mask).unwrap();
-            let fixture = stopped.start();
-            update_isr(&fixture, &[1, 2]);
-            elect_leader(&fixture, 1);
-            replica_fetch(&fixture, 2, 10, 0);
+            let fixture = led_with_flipped_batch(&batch("value"), 4, (byte, mask));
             let log = Arc::clone(fixture.partition("shared", 0).log());
             let mut config = chronik_log::LogConfig::clone(&log.config());
             config.cleanup_policy.compact = compact;
@@ -264,29 +273,17 @@ fn a_consumer_gets_no_corrupt_batch_from_the_disk_before_the_scrub_has_found_it(
 
 #[test]
 fn a_consumer_gets_no_batch_that_has_moved_by_less_than_its_length() {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    for _ in 0..6 {
+        builder.append(chronik_types::TimestampMs(1_000_000), None, Some(b"value"), &[]).unwrap();
+    }
+    let six_records = builder.finish().unwrap();
     // The batch of offsets 6 to 11 moves down by two, or up by one.
     for (mask, fetch_offset) in [(2, 6), (2, 8), (1, 6), (1, 8)] {
-        let fixture = three_brokers();
-        (0..4).for_each(|_| _ = write(&fixture, six_records()).unwrap());
-        [2, 3].into_iter().for_each(|node| _ = replica_fetch(&fixture, node, 24, 0));
-        let stopped = fixture.shut_down();
-        let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
-        stopped.disk.corrupt(&path, six_records().len() as u64 + 7, mask).unwrap();
-        let fixture = stopped.start();
-        update_isr(&fixture, &[1, 2]);
-        elect_leader(&fixture, 1);
-        replica_fetch(&fixture, 2, 24, 0);
+        let fixture = led_with_flipped_batch(&six_records, 1, (7, mask));
         assert_eq!(consume(&fixture, 0), Ok(vec![(0, 6)]), "mask {mask}");
         assert_eq!(consume(&fixture, fetch_offset).unwrap_or_default(), [], "mask {mask} at {fetch_offset}");
     }
-}
-
-fn six_records() -> BytesMut {
-    let mut builder = BatchBuilder::new(BatchOptions::default());
-    (0..6).for_each(|_| {
-        _ = builder.append(chronik_types::TimestampMs(1_000_000), None, Some(b"value"), &[]).unwrap()
-    });
-    builder.finish().unwrap()
 }
 
 #[test]
