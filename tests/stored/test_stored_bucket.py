@@ -37,7 +37,9 @@ def test_released_bucket_is_verified_and_restored_whole(fixture: Path, binary: P
         assert tool_of(node, "alice").run("consume", "tiered", *LONG_TIMEOUTS).returncode == 1
         admin.text("produce", "paged", "new", *LONG_TIMEOUTS)
         admin.text("remote", "flush", *LONG_TIMEOUTS)
-        assert admin.json("remote", "verify", url)["object_count"] > report["object_count"]
+        assert admin.json("remote", "verify", url)["is_intact"]
+        (paged,) = (topic for topic in admin.json("remote", "inspect", url)["topics"] if topic["name"] == "paged")
+        assert (paged["partitions"][0]["start"], paged["partitions"][0]["end"]) == (0, 261)
     finally:
         node.kill()
 
