@@ -99,8 +99,10 @@ impl Recovery<'_> {
     fn unverifiable_start(&self, segments: &[Segment], log_start: i64, holes: &BTreeSet<i64>) -> Option<i64> {
         let mut pairs = self.prior.has_lost_checkpoint.then(|| segments.array_windows())?;
         let [before, _] = pairs.find(|[it, next]| it.next_offset.max(log_start) < next.base_offset)?;
-        let first = segments.iter().find(|it| 0 < it.size_bytes && log_start < it.next_offset)?;
-        let (start, gap) = (first.base_offset.max(log_start), before.next_offset.max(log_start));
+        let gap = before.next_offset.max(log_start);
+        // Compaction keeps the last batch, so a log without any has lost it.
+        let first = segments.iter().find(|it| 0 < it.size_bytes && log_start < it.next_offset);
+        let start = first.map_or(gap, |first| first.base_offset.max(log_start));
         holes.iter().all(|hole| *hole < start.min(gap) || gap < *hole).then_some(start)
     }
 

@@ -364,6 +364,27 @@ fn a_compacted_log_with_a_gap_between_segments_is_distrusted_if_its_checkpoint_i
     }
 }
 
+/// A replica starts with an empty segment if its first batch follows a gap.
+#[test]
+fn a_compacted_log_that_has_lost_its_checkpoint_and_all_its_batches_has_a_gap() {
+    let node = Node::new(LogConfig { has_gaps: true, ..small_segments() });
+    append_values(&node.log(), 40);
+    node.manager.shutdown(now_at(0)).unwrap();
+    node.disk.corrupt(&dir().join("chronik-checkpoint"), 40, 1).unwrap();
+    let cleaned = format!("0\n1\n{} {} 40\n", partition().topic, partition().partition);
+    node.disk.replace_file(&dir().join("cleaner-offset-checkpoint"), cleaned.as_bytes()).unwrap();
+    for base_offset in bases(&node.disk) {
+        for extension in ["log", "index", "timeindex"] {
+            drop(node.disk.remove_file(&segment(base_offset, extension)));
+        }
+    }
+    for base_offset in [0, 40] {
+        node.disk.replace_file(&segment(base_offset, "log"), b"").unwrap();
+    }
+    let node = node.restart(Crash::Process, "boot-1");
+    assert_eq!(node.log().hole_from(Offset::ZERO), Some(Offset(0)..Offset(40)));
+}
+
 #[test]
 fn only_a_flipped_epoch_costs_the_last_synced_batch_after_a_reboot() {
     for (mask, end) in [(0, 1), (0x40, 0)] {
