@@ -1,4 +1,4 @@
-//! The state that a log keeps to make its next reads cheap. None of it affects which batches a read returns.
+//! The state that a log keeps to make its next reads cheap, and to tell which of them need to be verified.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
