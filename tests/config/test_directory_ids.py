@@ -221,10 +221,15 @@ def test_crash_after_any_step_of_the_first_start_needs_no_repair(binary: Path, t
     assert (node.metadata_dir / LIST_FILE).read_text() == (node.data_dir / ID_FILE).read_text()
 
 
-def test_corrupt_id_files_lose_no_records(node: Node) -> None:
-    (node.metadata_dir / LIST_FILE).write_bytes(b"\xff{")
+@pytest.mark.parametrize(("old", "new"), [(b"{", b"\xff{"), (b'"node_id":1', b'"node_id":3')], ids=["syntax", "bit"])
+def test_corrupt_id_files_lose_no_records(node: Node, old: bytes, new: bytes) -> None:
+    def corrupt(path: Path) -> None:
+        assert old in path.read_bytes()
+        path.write_bytes(path.read_bytes().replace(old, new))
+
+    corrupt(node.metadata_dir / LIST_FILE)
     assert node.append() == 1
-    (node.data_dir / ID_FILE).write_bytes(b"\xff{")
+    corrupt(node.data_dir / ID_FILE)
     expect_refusal(node, "no readable directory id")
     (node.data_dir / NEW_DISK).touch()
     assert node.append() == 2

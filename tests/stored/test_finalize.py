@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.suite("stored"), pytest.mark.full, pytest.mark.chronik
 HERE = Path(__file__).resolve().parent
 COMMAND = "chronik upgrade finalize"
 FINALIZE = ("upgrade", "finalize")
-NEWEST = 21
+NEWEST = 22
 AUTO = {"CHRONIK_UPGRADE_AUTO_FINALIZE": "true"}
 
 

@@ -13,6 +13,8 @@ pub enum LogFormat {
     KeptEnd,
     /// The journal confirms the gaps of appends, and the checkpoint the cleaner's offsets.
     Confirmation,
+    /// The identity of a log directory has a checksum.
+    CheckedIds,
 }
 
 /// The format in use, which never falls.

@@ -94,7 +94,7 @@ pub(crate) fn check_metadata(
     }
     check_cluster_id_and_roles(config, directory, raft)?;
     if let Some(cluster) = raft.cluster_id() {
-        config.directories().record(&cluster)?;
+        config.directories().record(&cluster, raft.image().format_version())?;
     }
     if config.mode == Mode::Start {
         config.volumes().record();
@@ -186,7 +186,7 @@ pub(crate) fn record_ids(
     image: &MetadataImage,
 ) -> Result<(), Box<dyn Error>> {
     if let Some(cluster) = image.cluster_identity() {
-        directories.record(cluster)?;
+        directories.record(cluster, image.format_version())?;
         volumes.record();
     }
     Ok(())

@@ -1,9 +1,12 @@
 //! CRC-32C, the checksum of Kafka's record batches and of Chronik's own files and frames.
 //!
-//! The library's code is compiled into its callers. It stays in these two functions, because this crate is optimized for
+//! The library's code is compiled into its callers. It stays in the first two functions, because this crate is optimized for
 //! speed in every profile.
 
 use crc_fast::{CrcAlgorithm, Digest};
+
+/// What precedes the checksum of a text file.
+const CHECKSUM_LINE: &str = "\nchecksum=";
 
 /// Returns the CRC-32C of `bytes`.
 #[inline(never)]
@@ -20,9 +23,35 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
+/// Returns the contents of a text file, with a last line that has the checksum of the others.
+pub fn with_checksum(text: &str) -> String {
+    let text = text.trim_end();
+    format!("{text}{CHECKSUM_LINE}{:08x}\n", crc32c(text.as_bytes()))
+}
+
+/// Returns the text of a file without the line that [`with_checksum`] has added, or `None` if it is corrupt. A file
+/// without that line is returned whole.
+pub fn checked_text(contents: &[u8]) -> Option<&str> {
+    let whole = str::from_utf8(contents).ok()?;
+    let Some((text, _)) = whole.rsplit_once(CHECKSUM_LINE) else { return Some(whole) };
+    (with_checksum(text) == whole).then_some(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_flipped_bit_changes_a_text_with_a_checksum() {
+        let text = "node.id=1\ngeneration=3";
+        let contents = with_checksum(text).into_bytes();
+        assert_eq!([&contents, text.as_bytes()].map(checked_text), [Some(text); 2]);
+        for bit in 0..8 * contents.len() {
+            let mut flipped = contents.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(checked_text(&flipped).is_none_or(|found| found.starts_with(text)), "{bit}");
+        }
+    }
 
     /// The definition in RFC 3720, bit by bit.
     fn append_byte(crc: u32, byte: u8) -> u32 {

@@ -14,7 +14,7 @@ pub mod text;
 mod time;
 mod topic;
 
-pub use checksum::{crc32c, crc32c_append};
+pub use checksum::{checked_text, crc32c, crc32c_append, with_checksum};
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, LogIndex, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_log::{LogConfig, LogFormat};
 use chronik_metadata::{
-    CONFIRMATION_FORMAT, ConfigResource, GUARANTEE_FORMAT, KEPT_END_FORMAT, MetadataImage,
+    CHECKED_IDS_FORMAT, CONFIRMATION_FORMAT, ConfigResource, GUARANTEE_FORMAT, KEPT_END_FORMAT, MetadataImage,
 };
 
 use super::{BrokerValues, RemoteSettings, TimeAndSize, TopicOverrides, topic_settings};
@@ -12,6 +12,7 @@ use super::{BrokerValues, RemoteSettings, TimeAndSize, TopicOverrides, topic_set
 /// Returns what the log directories may store in the cluster's data format.
 pub(crate) fn log_format(image: &MetadataImage) -> LogFormat {
     match image.format_version() {
+        CHECKED_IDS_FORMAT.. => LogFormat::CheckedIds,
         CONFIRMATION_FORMAT.. => LogFormat::Confirmation,
         KEPT_END_FORMAT.. => LogFormat::KeptEnd,
         GUARANTEE_FORMAT.. => LogFormat::Guarantee,

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use chronik_disk::Disk;
-use chronik_types::NodeId;
+use chronik_types::{NodeId, checked_text, with_checksum};
 
 use super::placement::{DirId, KnownDir};
 use super::{LogDirs, ManagedDir};
-use crate::{LogError, names};
+use crate::{LogError, LogFormat, names};
 
 /// The contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +20,7 @@ pub(super) struct DirIdentity {
     pub(super) cluster: Option<String>,
     /// Rises at each start and graceful shutdown, so that an older copy of the directory has a lower one.
     pub(super) generation: u64,
+    has_checksum: bool,
 }
 
 impl DirIdentity {
@@ -27,19 +28,21 @@ impl DirIdentity {
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, LogError> {
         let path = dir.join(names::DIR_IDENTITY);
         match disk.read_file(&path) {
-            Ok(contents) => Ok(Self::parse(&String::from_utf8_lossy(&contents))),
+            Ok(contents) => Ok(Self::parse(&contents)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(source) => Err(LogError::io("read", &path, source)),
         }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    fn parse(contents: &[u8]) -> Option<Self> {
+        let text = checked_text(contents)?;
         let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         Some(Self {
             id: DirId(u128::from_str_radix(value("directory.id").filter(|id| id.len() == 32)?, 16).ok()?),
             node: NodeId(value("node.id")?.parse().ok()?),
             generation: value("generation")?.parse().ok()?,
             cluster: value("cluster.id").filter(|id| !id.is_empty()).map(str::to_owned),
+            has_checksum: text.len() < contents.len(),
         })
     }
 
@@ -50,6 +53,7 @@ impl DirIdentity {
             "version=1\ncluster.id={cluster}\nnode.id={node}\ndirectory.id={:032x}\ngeneration={generation}\n",
             id.0
         );
+        let text = if self.has_checksum { with_checksum(&text) } else { text };
         disk.replace_file(&path, text.as_bytes()).map_err(|source| LogError::io("write", &path, source))
     }
 
@@ -131,7 +135,11 @@ impl LogDirs {
         let (dir, stored) = (&managed_dir.dir, managed_dir.identity.lock().clone());
         stored.as_ref().map_or(Ok(()), |stored| stored.check_owner(&dir.path, node, cluster))?;
         let stored_cluster = stored.as_ref().and_then(|stored| stored.cluster.as_deref());
+        // A node that has lost its metadata does not know the format yet.
+        let had_checksum = stored.as_ref().is_some_and(|stored| stored.has_checksum);
+        let has_checksum = had_checksum || self.shared.format.includes(LogFormat::CheckedIds);
         if !managed_dir.is_generation_due.load(Ordering::Acquire)
+            && had_checksum == has_checksum
             && (stored_cluster.is_some() || cluster.is_none())
         {
             return Ok(());
@@ -142,6 +150,7 @@ impl LogDirs {
             node,
             cluster: cluster.or(stored_cluster).map(str::to_owned),
             generation,
+            has_checksum,
         };
         identity.write(&*self.disk, &dir.path)?;
         *managed_dir.identity.lock() = Some(identity);

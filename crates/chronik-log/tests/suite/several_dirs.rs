@@ -240,6 +240,19 @@ fn no_flipped_bit_gives_a_directory_the_id_of_another() {
     assert!(1 < a.iter().zip(b).filter(|(a, b)| **a != *b).count());
 }
 
+#[test]
+fn no_flipped_bit_in_an_identity_takes_its_directory_offline() {
+    let path = Path::new("/b/chronik-log-dir");
+    let len_bytes = used_machine().disks[B].read_file(path).unwrap().len() as u64;
+    for (position, mask) in (0..len_bytes).flat_map(|position| [(position, 1), (position, 2)]) {
+        let machine = used_machine();
+        machine.disks[B].corrupt(path, position, mask).unwrap();
+        let manager = machine.start();
+        assert!(manager.dirs().offline().is_empty(), "{mask} in byte {position}");
+        assert_values(&manager.get(&partition()).unwrap(), 30);
+    }
+}
+
 /// A machine that has lost its placement, and has `orders-1` on both disks.
 fn machine_with_a_duplicate() -> Machine {
     let machine = used_machine();

@@ -115,6 +115,8 @@ pub const GUARANTEE_FORMAT: u32 = 17;
 pub const KEPT_END_FORMAT: u32 = 20;
 /// The format in which the journal confirms the gaps of appends, and the recovery checkpoint the cleaner's offsets.
 pub const CONFIRMATION_FORMAT: u32 = 21;
+/// The format in which the files with a node's directory ids and its members have a checksum.
+pub const CHECKED_IDS_FORMAT: u32 = 22;
 
 /// A command's effect on the metadata.
 pub(crate) trait Record {
@@ -304,6 +306,8 @@ records! {
     format 20 {}
     // No new command: files with a checksum confirm the gaps of appends and the cleaner's offsets.
     format 21 {}
+    // No new command: the files with a node's directory ids and its members have a checksum.
+    format 22 {}
 }
 
 macro_rules! sections {

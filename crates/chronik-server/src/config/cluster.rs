@@ -15,7 +15,8 @@ use super::load::{ConfigError, Origin, SettingSource};
 use super::options::Config;
 use super::peers::{Peer, Peers};
 
-/// The file below the data directory that persists the cluster's members, in the format of `cluster.peers`.
+/// The file below the data directory that persists the cluster's members, in the format of `cluster.peers`. A corrupt
+/// one counts as missing.
 pub const MEMBERS_FILE: &str = "raft/members";
 
 /// The file that holds the host name on Linux.
@@ -157,7 +158,8 @@ impl Config {
     }
 
     pub(super) fn read_persisted_members(&mut self, mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>) {
-        let text = read(&self.data_dir.join(MEMBERS_FILE)).ok().and_then(|text| String::from_utf8(text).ok());
+        let contents = read(&self.data_dir.join(MEMBERS_FILE)).ok();
+        let text = contents.as_deref().and_then(chronik_types::checked_text);
         self.persisted_members = text.and_then(|text| Peers::parse_members(text.trim()));
     }
 

@@ -482,6 +482,22 @@ fn load_with_members(variables: &[(&str, &str)], members: &str) -> Result<Config
 }
 
 #[test]
+fn no_flipped_bit_changes_the_persisted_members() {
+    let variables = [ENABLED, ("CHRONIK_NODE_ID", "3"), ("CHRONIK_CLUSTER_PEERS", "a:1:2,b:3:4,c:5:6")];
+    let members = |text: &str| {
+        load_with_members(&variables, text).unwrap().persisted_members.map(|members| members.to_string())
+    };
+    let text = "1@a:1:2,2@b:3:4,3@c:5:6";
+    let contents = chronik_types::with_checksum(text);
+    assert_eq!(members(&contents).as_deref(), Some(text));
+    for position in 0..contents.len() {
+        let mut flipped = contents.clone().into_bytes();
+        flipped[position] ^= 1;
+        assert_eq!(members(str::from_utf8(&flipped).unwrap()), None, "{position}");
+    }
+}
+
+#[test]
 fn joining_node_needs_an_id_and_derives_its_address() {
     let own_address = |variables: &[(&str, &str)]| {
         let join = [("CHRONIK_CLUSTER_JOIN", "node1:9093"), ("CHRONIK_NODE_ID", "4")];

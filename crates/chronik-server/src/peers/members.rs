@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_identity::LocalNode;
-use chronik_metadata::MetadataLog as _;
-use chronik_types::{MonotonicMs, NodeId};
+use chronik_metadata::{CHECKED_IDS_FORMAT, MetadataLog as _};
+use chronik_types::{MonotonicMs, NodeId, with_checksum};
 use tokio::sync::Notify;
 
 use super::channel::Channel;
@@ -29,7 +29,10 @@ pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
             // An unregistered node keeps its channel until it has learned of its removal.
             let kept = quorum.voters.iter().chain(&quorum.learners).copied().collect();
             shared.follow_members(&members, kept);
-            let text = Peers::from(members).to_string();
+            let mut text = Peers::from(members).to_string();
+            if CHECKED_IDS_FORMAT <= shared.raft.image().format_version() {
+                text = with_checksum(&text);
+            }
             if last.as_ref() != Some(&text) {
                 remember(shared.addresses.path(MEMBERS_FILE), text.clone()).await;
                 last = Some(text);

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::AddAssign;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_broker::Clock as _;
@@ -21,7 +20,6 @@ use super::budget::Scope;
 use super::checkers::{PartitionKey, Rule};
 use super::convergence::CONVERGENCE_MS_MAX;
 use super::corruption::{Target, empty, metadata_dir, segments};
-use super::disks::LOG_DIRS;
 use super::effects::position;
 use super::event::Event;
 use super::node::Node;
@@ -285,10 +283,10 @@ impl World {
 
     /// Follows the advice of a node that cannot start because of a damaged file. Returns whether that was the cause.
     pub(super) fn remove_damaged_files(&mut self, node: usize, error: &str) -> bool {
-        let named =
-            LOG_DIRS.into_iter().find(|dir| error.contains(&format!("log directory {dir} belongs to")));
-        let dir = named.map(PathBuf::from).or(error.contains("join again").then(metadata_dir));
-        let Some(dir) = dir.filter(|_| self.nodes[node].has_damaged_own_files()) else { return false };
+        if !error.contains("join again") || !self.nodes[node].has_damaged_own_files() {
+            return false;
+        }
+        let dir = metadata_dir();
         let outcome = self.damage(node, Scope::Node, |world| empty(&world.nodes[node].disk, &dir));
         self.trace.record(format_args!("{} OPERATOR empties {}: {outcome:?}", self.now_ms, dir.display()));
         true

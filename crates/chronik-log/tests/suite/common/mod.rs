@@ -97,11 +97,7 @@ pub(crate) struct Node {
 }
 
 pub(crate) fn options(boot_id: &str) -> ManagerOptions {
-    ManagerOptions {
-        boot_id: boot_id.to_owned(),
-        format: LogFormat::Confirmation,
-        ..ManagerOptions::default()
-    }
+    ManagerOptions { boot_id: boot_id.to_owned(), format: LogFormat::CheckedIds, ..ManagerOptions::default() }
 }
 
 pub(crate) fn open_manager(

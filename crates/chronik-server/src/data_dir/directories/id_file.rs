@@ -4,7 +4,8 @@ use std::io;
 use std::path::Path;
 
 use chronik_disk::{Disk as _, RealDisk};
-use chronik_types::{DiskId, NodeId};
+use chronik_metadata::CHECKED_IDS_FORMAT;
+use chronik_types::{DiskId, NodeId, checked_text, with_checksum};
 use serde_json::{Value, json};
 
 /// The file in a data directory, with that directory's id.
@@ -26,7 +27,7 @@ pub(super) struct IdFile {
 impl IdFile {
     /// Reads a file. One that is unreadable or corrupt proves nothing, so it counts as missing.
     pub(super) fn read(path: &Path) -> Option<Self> {
-        let fields: Value = serde_json::from_slice(&RealDisk.read_file(path).ok()?).ok()?;
+        let fields: Value = serde_json::from_str(checked_text(&RealDisk.read_file(path).ok()?)?).ok()?;
         let ids = fields.get("directory_ids")?.as_array().filter(|ids| !ids.is_empty())?;
         Some(Self {
             cluster: fields.get("cluster_id")?.as_str()?.to_owned(),
@@ -36,11 +37,8 @@ impl IdFile {
         })
     }
 
-    /// Replaces a file atomically, unless it is up to date.
-    pub(super) fn write(&self, path: &Path) -> io::Result<()> {
-        if Self::read(path).as_ref() == Some(self) {
-            return Ok(());
-        }
+    /// Replaces a file atomically, unless it is up to date. `format` is the cluster's data format.
+    pub(super) fn write(&self, path: &Path, format: u32) -> io::Result<()> {
         let ids: Vec<String> = self.directories.iter().map(ToString::to_string).collect();
         let fields = json!({
             "cluster_id": self.cluster,
@@ -48,7 +46,12 @@ impl IdFile {
             "directory_ids": ids,
             "separate_metadata": self.is_separate,
         });
-        RealDisk.replace_file(path, format!("{fields}\n").as_bytes())
+        let text = format!("{fields}\n");
+        let text = if CHECKED_IDS_FORMAT <= format { with_checksum(&text) } else { text };
+        if RealDisk.read_file(path).is_ok_and(|stored| stored == text.as_bytes()) {
+            return Ok(());
+        }
+        RealDisk.replace_file(path, text.as_bytes())
     }
 
     /// Whether this list names the data directory that has the file `own`.

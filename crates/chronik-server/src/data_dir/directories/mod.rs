@@ -155,13 +155,13 @@ impl Directories {
 
     /// Records the ids, once the metadata log is locked and names its cluster. If that fails, as on a full disk, the
     /// next start records them.
-    pub(crate) fn record(&self, cluster: &str) -> Result<(), DirectoryError> {
+    pub(crate) fn record(&self, cluster: &str, format: u32) -> Result<(), DirectoryError> {
         let own = IdFile::read(&self.data.join(DIRECTORY_ID));
         if self.is_separate() {
             self.check_cluster(own.as_ref(), cluster)?;
         }
         if self.mode == Mode::Start
-            && let Err(error) = self.write_ids(own, cluster)
+            && let Err(error) = self.write_ids(own, cluster, format)
         {
             tracing::warn!(
                 target: "chronik_server::os::directories",
@@ -237,7 +237,7 @@ impl Directories {
     }
 
     /// Writes the id, then the list that requires it, and then removes the confirmations, so a crash is safe anywhere.
-    fn write_ids(&self, own: Option<IdFile>, cluster: &str) -> io::Result<()> {
+    fn write_ids(&self, own: Option<IdFile>, cluster: &str, format: u32) -> io::Result<()> {
         let directories = match own {
             Some(own) => own.directories,
             None => {
@@ -250,8 +250,8 @@ impl Directories {
             directories,
             is_separate: self.is_separate(),
         };
-        file.write(&self.data.join(DIRECTORY_ID))?;
-        file.write(&self.entry.join(DIRECTORY_LIST))?;
+        file.write(&self.data.join(DIRECTORY_ID), format)?;
+        file.write(&self.entry.join(DIRECTORY_LIST), format)?;
         for marker in [self.data.join(NEW_DISK), self.metadata_marker()] {
             if let Some(dir) = marker.parent().filter(|_| marker.exists()) {
                 tracing::warn!(
