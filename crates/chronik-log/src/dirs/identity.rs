@@ -136,10 +136,10 @@ impl LogDirs {
         stored.as_ref().map_or(Ok(()), |stored| stored.check_owner(&dir.path, node, cluster))?;
         let stored_cluster = stored.as_ref().and_then(|stored| stored.cluster.as_deref());
         // A node that has lost its metadata does not know the format yet.
-        let had_checksum = stored.as_ref().is_some_and(|stored| stored.has_checksum);
-        let has_checksum = had_checksum || self.shared.format.includes(LogFormat::CheckedIds);
+        let was_checked = stored.as_ref().is_some_and(|stored| stored.has_checksum);
+        let has_checksum = was_checked || self.shared.format.includes(LogFormat::CheckedIds);
         if !managed_dir.is_generation_due.load(Ordering::Acquire)
-            && had_checksum == has_checksum
+            && was_checked == has_checksum
             && (stored_cluster.is_some() || cluster.is_none())
         {
             return Ok(());
