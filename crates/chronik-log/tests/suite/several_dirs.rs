@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation, SimDisk};
 use chronik_log::{DirRules, Impairment, LogError, LogManager, MoveError, Scrubber};
-use chronik_types::{ErrorCode, NodeId, TopicId, TopicPartition};
+use chronik_types::{ErrorCode, NodeId, TopicId, TopicPartition, checked_text};
 
 use crate::common::dirs::*;
 use crate::common::scrubbing::{pass, scrubbing};
@@ -237,7 +237,9 @@ fn no_flipped_bit_gives_a_directory_the_id_of_another() {
     let machine = used_machine();
     let [a, b] = [(A, "/a"), (B, "/b")]
         .map(|(disk, dir)| machine.disks[disk].read_file(&Path::new(dir).join("chronik-log-dir")).unwrap());
-    assert!(1 < a.iter().zip(b).filter(|(a, b)| **a != *b).count());
+    // The files of earlier formats have no checksum, so the ids themselves must differ.
+    let [a, b] = [&a, &b].map(|contents| checked_text(contents).unwrap().bytes());
+    assert!(1 < a.zip(b).filter(|(a, b)| a != b).count());
 }
 
 #[test]
